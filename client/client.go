@@ -11,8 +11,8 @@ import (
 	"unkai/internal/core/kv"
 )
 
-// Backend runs the operations of a Client. Its methods must be safe for concurrent use. Package unkai has
-// the public names of their types.
+// Backend runs the operations of a Client. Its methods must be safe for concurrent use. Their arguments have internal
+// types, for which the root package unkai declares public names.
 type Backend interface {
 	// Do runs all operations of b and appends one result for each to b.Results. It returns soon
 	// after ctx ends, and does not use b or its keys and values after it returns. It may modify

@@ -66,7 +66,8 @@ func (ft *FaultTolerance) Describe() (lines []Detail) {
 	return lines
 }
 
-// describeRecoveries says what the return of each node would achieve.
+// describeRecoveries says what the return of each unreachable node would achieve. It is unrelated to 'unkai recover'.
+// Of the buckets without a quorum, r.Buckets need the node, and r.Recovered need only that node.
 func (ft *FaultTolerance) describeRecoveries() (lines []string) {
 	var sufficient []string // The nodes that each end the outage
 	for _, r := range ft.Recoveries {

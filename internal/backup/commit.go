@@ -30,6 +30,7 @@ func (u *Updater) refreshSettings(ctx context.Context) error {
 	}
 	hasNewFlush := !maps.Equal(fresh.flushes(), u.Settings.flushes())
 	u.Settings = fresh
+	// The update counts which of the vanished keys a flush has covered, so a new flush needs a new count.
 	if hasNewFlush {
 		u.recountLosses()
 	}
@@ -42,6 +43,8 @@ func (u *Updater) finishUpdate() error {
 	if hasGaps && !u.Settings.HasSameLayout(u.Dir.Manifest.Settings) {
 		return errors.Join(ErrKeysMoved, u.clearStaged())
 	}
+	// If too many keys have vanished, this pins the earlier backup. The manifest carries smaller losses over to the
+	// next update (Shrinkage), because each update may see only a part of a long delete.
 	carried, err := u.pinBeforeLosses()
 	if err != nil {
 		return errors.Join(err, u.clearStaged())

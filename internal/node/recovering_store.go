@@ -27,6 +27,7 @@ type recoveringStore struct {
 
 // Open opens the store, and salvages it if it is damaged.
 func (s recoveringStore) Open(ctx context.Context) (store.Engine, error) {
+	// A memory store has lost its records with the previous process.
 	if s.hasLostMemory() {
 		if err := s.journal.SetCondition(disaster.Empty); err != nil {
 			return nil, err
@@ -58,6 +59,7 @@ func (s recoveringStore) openOrSalvage(ctx context.Context) error {
 	}
 	s.process.damage.Store(nil)
 	return s.salvageWith(func(cfg disk.Config) (salvage.Report, error) {
+		// The store of another cluster is set aside for the operator, so none of its records enters the merge.
 		if damage.isForeign {
 			if err := s.replaced.add(cfg); err != nil {
 				return salvage.Report{}, err

@@ -29,7 +29,8 @@ type ForeignDial struct {
 	// admits no other host. Any host can send the other dials, so they must have no lasting effect.
 	IsAdmitted bool
 	// IsSameCluster means that the dialer may have joined this node's cluster. Such a dialer is reported only if it is
-	// not admitted, because this node otherwise checks its evidence.
+	// not admitted. If it is admitted, the handshake instead checks whether it knows a later state of this node than
+	// this node's data has (positions.go).
 	IsSameCluster bool
 }
 

@@ -84,7 +84,8 @@ type framedConn struct {
 
 	localCluster, remoteCluster uint64 // Cluster IDs from the handshake
 	remoteVersion               uint8  // The other side's highest protocol version
-	// link is nil unless the two sides exchange positions. Sending needs mu.
+	// link is nil unless the two sides exchange the positions of their stores, which reveal a node that runs on an old
+	// copy of its data (positions.go). Sending needs mu.
 	link *positions.Link
 
 	// The other side can time out only after a ping. Pings are sent when a response is overdue and,

@@ -73,6 +73,7 @@ func (p *partWriter) writeReadableKeys(ctx context.Context, bucket int, last uin
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+		// page.Doubt means that too few replicas have responded, so the page's keys may be outdated or incomplete.
 		if cause := cmp.Or(err, page.Doubt); cause != nil && !hasGap {
 			hasGap = true
 			gap := backup.Gap{First: p.position, Last: last, Bucket: bucket, Cause: backup.GapUnavailable}

@@ -47,6 +47,7 @@ func (a *App) WarnAboutUnknownVariables(log *slog.Logger, cmd *cobra.Command) {
 }
 
 // listVariables returns the variables of each flag of cmd and its subcommands.
+// A flag has two, such as UNKAI_LISTEN and UNKAI_DEFAULT_LISTEN. The second ranks below the configuration file.
 func listVariables(cmd *cobra.Command) (out []string) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { out = append(out, EnvName(f.Name), EnvName("default-"+f.Name)) })
 	for _, sub := range cmd.Commands() {

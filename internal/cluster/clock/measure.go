@@ -16,7 +16,8 @@ type Reading struct {
 	Earliest int64 `json:"earliest,omitempty"`
 	Latest   int64 `json:"latest"`
 	Verified bool  `json:"verified,omitempty"`
-	// Lead is how far Clock.TTLBase is ahead of Latest.
+	// Lead is how far Clock.TTLBase, the time from which a TTL counts, is ahead of Latest. It is 0 except in a one-node
+	// cluster whose system clock has jumped ahead.
 	Lead int64 `json:"lead,omitempty"`
 }
 

@@ -51,7 +51,8 @@ type state struct {
 	// --restored. Unless the node is restoring, it reports this value for the next request (survey.go).
 	WasUnchanged bool `json:"was_unchanged,omitempty"`
 
-	// KnownNodes lists the members that the finished recoveries have known of, latest first. They fence no other node.
+	// KnownNodes lists the members that the finished recoveries have known of, latest first. The recoveries fence only
+	// these nodes: this node sends the replaced handshake IDs to no other node that dials it.
 	KnownNodes []kv.NodeID `json:"known_nodes,omitempty"`
 
 	// Fenced means that the cluster was recovered without this node.

@@ -101,6 +101,7 @@ func (o *Operator) prepareRequest(
 	req = o.Participant.newRequest(s)
 	// NewIdentity gives a copy of another cluster its own ID. That takes a recovery even if nothing is lost.
 	req.NewIdentity = in.NewIdentity
+	// A request cannot resume if a survivor's inventory for it no longer describes its store (NeedsNewRequest).
 	canResume := s.find(func(r *report) bool { return r.NeedsNewRequest }) == 0 // 0 means that no report matches
 	if old := s.latestRequest(); old != nil && canResume && hasSameEffect(old, req) {
 		req = old

@@ -30,6 +30,7 @@ func (c *Client) ListPage(ctx context.Context, q *kv.List) (kv.Page, error) {
 		return kv.Page{}, fmt.Errorf("%w: the memcached port supports only one prefix, conditions and values",
 			kv.ErrQuestion)
 	}
+	// "unindexed" asks for the line UNINDEXED if the indexes cannot read some values (Page.HasUnindexed).
 	params := url.Values{
 		"cursor":    {strconv.FormatUint(q.First, 10)},
 		"where":     q.Where,

@@ -155,6 +155,7 @@ func (g *counterGroup) canAbsorb(o *counterGroup) bool {
 
 // isFreshStart reports whether c has started to count again, instead of reloading the total of the counter old.
 // Its first value must be 0 or the old one. It can also be 1, if the old counter was higher and has not fallen since.
+// Base is the first value. Origin is 0 if the counter has started at 0 or on an absent key.
 func isFreshStart(c, old *Counter) bool {
 	staysAboveOne := old.Base > 1 && old.total() >= old.Base
 	return c.Origin == 0 && (c.Base == 0 || c.Base == old.Base || (c.Base == 1 && staysAboveOne))

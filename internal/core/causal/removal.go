@@ -13,7 +13,8 @@ import (
 // Invariant: the versions of a record reflect the removals in its context. A removal can thus be dropped without
 // changing a value, and it matters to a digest only through the versions that it has revised.
 
-// Removal is the removed prefix of a [Lane].
+// Removal is the removed prefix of a [Lane]. Seat and First identify the lane by its first dot. Prefix has the counter
+// of the last removed increment (Last), and the sum of the increments up to it.
 type Removal struct {
 	Seat  kv.Seat
 	First uint64

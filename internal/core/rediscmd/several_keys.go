@@ -11,6 +11,8 @@ import (
 // a record, which are those with the same hash tag.
 
 // KeyNames returns the keys of a request for a Keyed command, in order and with repetitions.
+// Keys.Step is the distance between two keys, such as 2 for MSET. Keys.Last is the position of the last key, or -1 if
+// the keys continue to the end of the request.
 func (c *Command) KeyNames(args [][]byte) [][]byte {
 	switch {
 	case c.Keys.Step == 0: // The command has one key

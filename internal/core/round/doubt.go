@@ -89,7 +89,8 @@ func (r *Round) resolveAttempts(t *Tally, mayBePurged bool) Action {
 	survivor, hasSurvived := r.findSurvivor(t)
 	switch {
 	case hasSurvived && !isFlushed:
-		// A flushed attempt may not have been chosen, and its operations may have begun after the flush.
+		// This excludes a flushed attempt. It may not have been chosen, and its operations may have begun after the
+		// flush, in which case the flush must not hide them.
 		r.doubt.recordPromises(t, t.ahead)
 		return r.restore(survivor, t)
 	case r.isOutranked(t, mayBePurged) || r.isUnseen(t):

@@ -16,13 +16,16 @@ import (
 type DataLoss struct {
 	Suspect BucketSet `json:"suspect,omitempty"` // They may lack acknowledged writes
 	Lost    BucketSet `json:"lost,omitempty"`    // They restarted empty
-	// Epoch is the first epoch after the latest loss. It is 0 for a loss below backupMergeLevel.
+	// Epoch is the first epoch after the latest loss. It is 0 if the cluster's feature level was below backupMergeLevel
+	// at the time.
 	Epoch kv.Epoch `json:"epoch,omitempty"`
-	// BackupMerged selects the operator's next step, and lets the sweeper expire the items that survived
-	// the loss. Until then the sweeper retains them, because the merge would mistake their tombstones for deletes.
+	// BackupMerged means that the merge of a backup has completed since the loss. It selects the operator's next step.
+	// Until it is set, the sweeper does not expire the items that survived the loss, because the merge would mistake
+	// their tombstones for deletes.
 	BackupMerged bool `json:"backup_merged,omitempty"`
-	// OldestBackupAt is the time of the oldest backup whose merge has started, in Unix milliseconds, or 0. Its keys
-	// count as written since the loss, which the merge of a newer backup reports.
+	// OldestBackupAt is the time of the oldest backup whose merge has started, in Unix milliseconds, or 0. The keys
+	// that this merge restores count as written since the loss, so the merge of a newer backup keeps them. That merge
+	// uses this field to warn that their values may come from the older backup.
 	OldestBackupAt int64 `json:"oldest_backup_at,omitempty"`
 }
 

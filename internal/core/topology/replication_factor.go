@@ -21,6 +21,8 @@ func (t *Topology) setReplicationFactor(n int) (Topology, error) {
 	}
 	for i := range t.Namespaces {
 		ns := &t.Namespaces[i]
+		// With ClusterQuorum, the namespace's R and W follow the cluster's. Otherwise they stay, and must give the same
+		// consistency mode with n replicas. A pending mode change (ns.Change) also prevents a new N.
 		ownQuorumsFit := ns.R <= n && ns.W <= n && ModeOf(n, ns.R, ns.W) == t.Mode(ns)
 		keepsGuarantees := ns.ClusterQuorum || ownQuorumsFit
 		if ns.Change != nil || !keepsGuarantees {

@@ -17,6 +17,8 @@ const maxQuickValue = 64 << 10
 
 // hasLongProgram reports whether a round needs its own goroutine, because it may run for long and its worker has
 // other keys to serve.
+// A program may run for long if its values exceed maxQuickValue. t.covered is the memory that the task has taken for
+// them.
 func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
 	if len(w.tasks) <= 1 || c.cfg.Programs == nil {
 		return false
@@ -29,8 +31,9 @@ func (c *Coordinator) hasLongProgram(w *worker, d *driver) bool {
 	return false
 }
 
-// limitApplyTime requeues the tasks after t if the round has run for too long. It follows each program, and each
-// operation on a group, whose cost grows with the group. The tasks of a proposal that is in doubt must stay together.
+// limitApplyTime requeues the tasks after t if the round has run for too long. The driver calls it after each program,
+// and after each operation on a group, whose cost grows with the group. The tasks of a proposal that is in doubt must
+// stay together.
 func (c *Coordinator) limitApplyTime(d *driver, t *task) {
 	if t.next == nil || d.state.IsInDoubt() || Uptime()-d.appliedAt < MaxApplyTime {
 		return

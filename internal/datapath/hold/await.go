@@ -21,7 +21,9 @@ func (c *Client) Await(top *topology.View, keys []Key, onFailure func(i int)) {
 	}
 }
 
-// await returns the indexes of the keys whose wait has failed. It repeats an outdated wait with a newer topology.
+// await returns the indexes of the keys whose wait has failed. A node reports a wait as outdated if this process has
+// missed a change of the key's replicas, because a hold may then be only at the new ones. await repeats such a wait
+// with a newer topology.
 func (c *Client) await(top *topology.View, m message, keys []Key) []int {
 	deadline := time.Now().Add(c.maxAge() + lease) // It outlasts every current hold
 	for {

@@ -221,7 +221,8 @@ func (r *Local) ScanBucket(b kv.Bucket, yield func(*store.Entry) bool) error {
 		if !sweep.IsFlushed(top, e.Key, &e.Record) {
 			isComplete = yield(e)
 		} else if len(e.Record.CausalMeta) == 0 && e.Record.Promise.Counter() <= sweep.MaxPurgedCounter {
-			// The sweeper applies the same limit.
+			// As in a purge, a promise above MaxPurgedCounter is left out, because such a high minimum ballot would
+			// leave too few ballots for new keys.
 			maxFlushed = max(maxFlushed, e.Record.Promise)
 		}
 		return isComplete

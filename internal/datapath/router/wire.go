@@ -181,7 +181,9 @@ func readOp(r *wire.Reader, op *kv.Op, c localClock) {
 	if flags&flagQuota != 0 {
 		op.Quota = int(min(r.Uvarint(), maxQuota))
 	}
-	if op.Kind == kv.Program { // The retry of a program that is in doubt has no quota
+	// A program always runs with a quota. The router sends none when it retries a program that is in doubt, so that one
+	// gets the bytes that any batch may hold without a charge.
+	if op.Kind == kv.Program {
 		op.Quota = cmp.Or(op.Quota, admission.FreeBytes)
 	}
 	if flags&flagMember != 0 {

@@ -9,7 +9,10 @@ import (
 // This file lists the kinds in the order of their ranks. Each code is a released name, and has an entry in
 // docs/reference/FINDINGS.md. Only a kind that affects clients or endangers data is critical.
 //
-// The rank is the order of initialization, so a kind may name only earlier ones as its causes.
+// Among equally urgent findings, the verdict puts those of a lower rank first. The rank is the order of initialization,
+// so a declaration may name only earlier kinds as its causes. A cause in Causes.Own must have the finding's subject,
+// one in Peer must concern its peer, and one in Shared may concern any node or the cluster. Effect and Tasks are set
+// for the kinds that heartbeats spread.
 
 var (
 	// Outages take replicas out of service. They do not explain failing requests while every key has a quorum, because

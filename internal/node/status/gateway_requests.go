@@ -40,7 +40,7 @@ type gatewayRequest struct {
 	response chan *api.GatewayMessage // Has space for one
 }
 
-// isAnsweredBy reports whether m ends the request. A stopping gateway passes a probe.
+// isAnsweredBy reports whether m ends the request. If the gateway is stopping, its probe counts as successful.
 func (r *gatewayRequest) isAnsweredBy(m *api.GatewayMessage) bool {
 	if r.probe == nil {
 		return m.Diagnostics != nil

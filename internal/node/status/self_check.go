@@ -41,7 +41,7 @@ type SelfCheck struct {
 	Log           *slog.Logger
 
 	probes  probeResults
-	crowded atomic.Pointer[replica.CrowdedKey] // The crowded key with the most bytes, or nil
+	crowded atomic.Pointer[replica.CrowdedKey] // The largest key with many or large siblings, or nil
 	// filesError is the last error of CheckFiles, or nil.
 	filesError atomic.Pointer[error]
 }

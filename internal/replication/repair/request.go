@@ -50,7 +50,8 @@ const (
 	// leader has just gone down.
 	minRequestDuration = time.Second
 	// restoreTimeout is how long a repair waits for the next corrupt record to be restored.
-	// It exceeds the Restorer's shortest wait between two requests for a new epoch.
+	// Restoring one may need a new epoch of its bucket, so this exceeds the Restorer's shortest wait between two
+	// requests for a new epoch.
 	restoreTimeout = minRenewalBackoff + 5*time.Second
 	// maxRequests limits the repairs that a node remembers, running or finished. A report stays in memory
 	// until a newer repair replaces it.

@@ -35,7 +35,8 @@ type sender struct {
 	bytes        int64 // total size of the local keys and values
 	recordsSent  int64 // including those replicated by a round
 	bytesSent    int64 // size of the keys and values counted in recordsSent
-	// receiverDigests holds the digests that the joining replicas return for the last request.
+	// receiverDigests holds the digests that the joining replicas return with their responses to the last request of
+	// sendChosenRecords. The next comparison uses them once, instead of fetching them.
 	receiverDigests *replicaDigests
 }
 
@@ -103,8 +104,8 @@ func (s *sender) transferRecords(ctx context.Context) error {
 	if err := s.replicateSubtrees(ctx, digests, differing); err != nil {
 		return err
 	}
-	// A round needs only a quorum, so a new replica may have rejected its proposal. The value is
-	// chosen now, and a second pass copies it.
+	// A round needs only a quorum, so a new replica may have rejected its proposal. The value is chosen now, and a
+	// second pass copies it. That pass skips the tree nodes at which all new replicas match.
 	if digests, differing, err = s.compareAgain(ctx, digests.level, differing); err != nil {
 		return err
 	}

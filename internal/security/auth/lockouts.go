@@ -29,8 +29,8 @@ const maxLockout = 24 * time.Hour
 // lockouts holds the credentials that were accepted, and meters their later rejections.
 type lockouts struct {
 	// accepted maps credentials to the time of their first rejection since they were last accepted, or to the zero Time
-	// if there was none. Their digest covers the kind in place of the stored hash, so it survives a password change.
-	// Authenticator.mu guards it.
+	// if there was none. The digest covers the username, the kind of credentials and the password. It omits the stored
+	// bcrypt hash, so an old password is still recognized after a change. Authenticator.mu guards the map.
 	accepted   map[credentialDigest]time.Time
 	rejections failures.Meter
 	count      atomic.Int64
@@ -81,6 +81,8 @@ func (a *Authenticator) recordLockout(name string) {
 // RecordRejection notes that a request was rejected because the client needs a login. If the client is locked out, it
 // returns its user, and otherwise "".
 func (c *Client) RecordRejection() (user string) {
+	// The user is the one as which the client has logged in, or else that of a certificate that was once accepted, or
+	// else Config.DefaultUser for a local client. c.name stays set after its user is removed.
 	user = c.name
 	if user == "" && c.certificate != "" && c.auth.wasAccepted(c.certificate, byCertificate, "") {
 		user = c.certificate

@@ -42,13 +42,14 @@ func splitFields(line []byte) (fields [maxFields][]byte, n int) {
 	}
 }
 
-// parseUint parses a decimal number, which may start with a plus sign. The string of a valid number stays on the stack.
+// parseUint parses a decimal number, which may start with a plus sign. For a valid number, the conversion to a string
+// does not allocate.
 func parseUint(b []byte) (uint64, bool) {
 	n, err := strconv.ParseUint(strings.TrimPrefix(string(b), "+"), 10, 64)
 	return n, err == nil
 }
 
-// parseInt parses a decimal number that can be negated.
+// parseInt parses a signed decimal number. It rejects math.MinInt64, whose negation would overflow.
 func parseInt(b []byte) (int64, bool) {
 	n, err := strconv.ParseInt(string(b), 10, 64)
 	return n, err == nil && n != math.MinInt64

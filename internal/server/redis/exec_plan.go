@@ -79,6 +79,8 @@ type callIndex struct {
 // planExec checks a transaction. If it returns a failure, no request may run.
 // w is the state of WATCH, or nil. A watched transaction must use no record but the watched one.
 func (c *conn) planExec(tx *transaction, w *watch) (_ *execPlan, failure resp.Value) {
+	// tx.refusal is the error of a request that was refused although its reply was QUEUED. tx.spoiled means that a
+	// request was rejected at once, and w.failed that a key could not be watched.
 	if tx.refusal.IsError() {
 		return nil, tx.refusal
 	}

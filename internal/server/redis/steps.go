@@ -125,6 +125,8 @@ func (c *conn) addProcedure(proc *procedure) {
 	proc.isEventual = c.s.isEventual(proc.key)
 	// Earlier writes to an always-writable key cannot become procedures, so they must finish first.
 	waitsForOps := proc.isEventual && len(c.Batch.Ops) > 0
+	// The writes of a stage with several records run under one hold, which lasts until its last script has run. The
+	// stage therefore ends at maxHeldScripts writing scripts.
 	isHoldFull := c.heldScripts >= maxHeldScripts && c.stage.HasOtherKey(proc.key)
 	// Procedures on different records share a stage only if they have the same commands, as in a series of HSETs. A
 	// different one may release a lock, so it must wait for them.

@@ -135,7 +135,7 @@ func (d *database) countBucket(b kv.Bucket) (store.Counts, error) {
 	for rec, err := range d.iterateRecords(d.DB, b, allHashes, false /* withBodies */) {
 		lost, isLost := errors.AsType[*lostValueError](err)
 		switch {
-		case isLost:
+		case isLost: // The key is intact and only its value is unreadable, so the record can still be counted
 			c.Add(store.CountRecord(store.KindItem, len(rec.Key)+layout.GuessPayloadLen(lost.encodedLen)))
 		case errors.Is(err, store.ErrCorrupt):
 			corruptErr = err

@@ -207,11 +207,13 @@ func (e *Engine) prepareFiles(in *salvage.Inspection) error {
 			return err
 		}
 	}
-	// After a power failure, the old marker is the evidence for it, and must stay until finishRecovery.
+	// Under a weak sync policy, a marker file (layout.UnsyncedFile) shows that the WAL is written without fsyncs. After
+	// a power failure, the old marker is the evidence for that failure, and must stay until finishRecovery.
 	if e.cfg.Sync == SyncAlways || in.LostPower {
 		return nil
 	}
-	// The marker holds the boot ID, by which the next Open tells a killed process from a power failure.
+	// The marker holds the operating system's boot ID, by which the next Open tells a killed process from a power
+	// failure.
 	return markUnsynced(layout.Directory{FS: e.db.guard, Path: e.cfg.Dir}, in.BootID)
 }
 

@@ -192,6 +192,7 @@ func (n *replacement) keepValue(key []byte, op writeOp, old *recordState) error 
 func (n *replacement) placeDueEntry(w *store.Write, op writeOp, old *recordState) {
 	n.due = store.DueTime(&n.record)
 	mayLeaveEntry := op == opReplace && !w.ReplaceCorrupt
+	// The due times below MinExpiry mean "never" and "at once", and are not expiration times.
 	extendsTTL := old.due >= store.MinExpiry && n.due > old.due
 	if mayLeaveEntry && extendsTTL {
 		n.due = old.due

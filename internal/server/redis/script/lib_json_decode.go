@@ -26,6 +26,7 @@ func jsonDecode(m *machine, args arguments) {
 	source := string(args.text(0))
 	m.chargeMemory(len(source)) // Covers the strings with escapes, and bounds the bytes that an execution decodes
 	if !utf8.ValidString(source) {
+		// Such JSON is well formed but unsupported. Unlike fail, refuse ends the script even within pcall.
 		if json.Valid(m.copyToBytes(text(source))) {
 			refuse("JSON that is not UTF-8")
 		}

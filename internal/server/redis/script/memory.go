@@ -17,8 +17,8 @@ import "unkai/internal/base/account"
 const (
 	maxExecutions = 64 // Concurrent executions and compilations of an engine
 	smallMemory   = 256 << 10
-	// minReservation is the smallest step in which an execution charges the account. One covers a lock or a rate
-	// limiter.
+	// minReservation is the smallest step in which an execution charges the account. A typical script, such as a lock
+	// or a rate limiter, needs only one step.
 	minReservation = 8 << 10
 )
 

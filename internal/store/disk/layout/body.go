@@ -8,7 +8,8 @@ import (
 	"unkai/internal/store"
 )
 
-// StampSize is the size of the stamp that precedes the value in the body of a split record.
+// StampSize is the size of the stamp that precedes the value in the body of a split record. The stamp derives from the
+// write's ballots. Without it, all values of one length that end with their own CRC would have the same checksum.
 const StampSize = 8
 
 // The errors of AttachBody.

@@ -32,7 +32,7 @@ var PositionKey = MetaKey("position")
 // SyncedState is the content of disk.Config.SyncedFile. The zero value requires nothing of a store.
 type SyncedState struct {
 	StoreID uint64   // Random; 0 before the first counted commit
-	Boot    uint64   // Hash of the writer's boot ID; 0 if unknown
+	Boot    uint64   // Hash of the operating system's boot ID at the write; 0 if unknown
 	Acked   Position // Survives a process crash
 	Durable Position // Survives a power failure
 }

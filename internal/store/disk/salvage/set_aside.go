@@ -64,7 +64,8 @@ func moveFilesAside(dir layout.Directory) (setAsideIn string, err error) {
 	if err := target.Create(); err != nil {
 		return "", err
 	}
-	// The markers move first, so that a part of the files never opens as a store.
+	// Pebble finds its manifest through marker files. They move first, so that after a crash the remaining files do not
+	// open as a store.
 	for _, wantMarkers := range []bool{true, false} {
 		for _, name := range names {
 			if strings.HasPrefix(name, pebblefmt.ManifestMarkerPrefix) != wantMarkers {

@@ -33,6 +33,7 @@ func (l *Loader) needsAllValues(r *records.Record) bool {
 }
 
 // lacksStale reports whether stats come from a server that would store a stale value as a valid one.
+// A value is stale if a client has invalidated it with the meta protocol (kv.Item.Stale).
 func lacksStale(stats map[string]string) bool {
 	level, _ := strconv.Atoi(stats["unkai_feature_level"]) // memcached does not report it
 	return level < topology.StaleCopyLevel
