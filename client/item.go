@@ -28,7 +28,9 @@ type Item struct {
 	// CompareAndSwap keeps those values, and Update merges them.
 	Siblings []Item
 
-	readExpiry int64 // The Op.Expiry of Expires when the item was read
+	// readExpiry is Expires as it was read, in the form of Op.Expiry. If the caller has not changed the expiration
+	// time, CompareAndSwap keeps the key's current one, which a Touch may have set since.
+	readExpiry int64
 }
 
 // newItem copies a backend's item, whose value is valid only until its batch is reused.

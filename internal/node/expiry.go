@@ -17,8 +17,9 @@ func (s *clusterServices) countsKeys(b kv.Bucket) bool {
 	return s.health.Peers().FirstUp(s.members.View().Route(b)) == s.id
 }
 
-// findExpiryLeader returns the node that expires the items of a bucket. It follows the cluster's home, because
-// a tombstone from another node would cost the coordinator's next write a prepare.
+// findExpiryLeader returns the node that expires the items of a bucket. It prefers the cluster's home zone or home
+// node, as routers do when they choose a coordinator. If another node wrote the tombstone, the coordinator's next write
+// of the key would need a prepare phase.
 //
 // The home node coordinates only strong keys, but the leader expires always-writable keys itself. If the cluster has
 // such keys, the choice therefore ignores the home node, and expireKeys redirects the strong keys to their coordinator.

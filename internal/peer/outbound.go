@@ -219,6 +219,8 @@ func (o *outbound) needsCheckBefore(until int64) bool {
 }
 
 // expireCalls fails the calls whose deadline has passed. now is on the scale of clock.now.
+// A call that sets Call.Peers gets a limited number of further timeouts while its node is busy. That check takes no
+// lock of this package, so it can run under o.mu.
 func (o *outbound) expireCalls(now int64) {
 	var list *Call
 	o.mu.Lock()
@@ -227,7 +229,7 @@ func (o *outbound) expireCalls(now int64) {
 		for index := range o.slots {
 			switch c := o.slots[index].call; {
 			case c == nil:
-			case c.deadline <= now && c.ShouldExtend(o.remote.id, c.extensions): // A view takes no lock of this package
+			case c.deadline <= now && c.ShouldExtend(o.remote.id, c.extensions):
 				c.extensions++
 				c.deadline = now + int64(c.Timeout)
 				o.nextDeadline = min(o.nextDeadline, c.deadline)

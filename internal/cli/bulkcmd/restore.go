@@ -262,7 +262,8 @@ func (b *restoreSource) selectDamagedBuckets(
 	return nil
 }
 
-// openBackup opens a stream, a backup directory or a series. See checkPins for mustChoose.
+// openBackup opens a stream, a backup directory or a series. With mustChoose, it fails if the directory has a held
+// backup, because the newest backup may then lack the keys that the operator wants.
 func openBackup(ctx context.Context, app *command.App, path string, mustChoose bool) (*restoreSource, error) {
 	if path == "-" {
 		if in, ok := app.In.(*os.File); ok && command.IsTerminal(in) {

@@ -270,6 +270,7 @@ func (w *Watcher) pollNode(ctx context.Context, id kv.NodeID) error {
 		return err
 	}
 	w.mu.Lock()
+	// Until the gateway has measured the cluster time precisely, it asks for an immediate reply instead of a long poll.
 	req := request{KnownVersion: known, AddrsDigest: w.addrsDigest, NoWait: !w.hasTime.Load()}
 	w.mu.Unlock()
 	sent := w.cfg.Clock.Monotonic()

@@ -25,7 +25,8 @@ const (
 	callTimeout = 500 * time.Millisecond
 )
 
-// countsMethod returns a member's counts, with the caller as their own origin.
+// countsMethod returns how many operations a member has coordinated. Own counts those whose origin is the caller, and
+// Others the rest.
 const countsMethod rpc.Method[struct{}, *counts] = "homing_counts"
 
 // Config connects a Selector to its node.
@@ -118,8 +119,9 @@ func (s *Selector) decide(ctx context.Context) homenode.Decision {
 // mayChange reports whether the home node can change now, and without harm.
 //
 // A node that cannot store a new topology stops serving. The change therefore waits while a node is stalled or cannot
-// write its files. It also waits while the home node is slow, because a hung disk ends its time as the master before it
-// counts as stalled. Routers avoid such a home node anyway.
+// write its files. It also waits while the home node is slow: if that node's disk hangs, it stops being the master
+// before it counts as stalled. Routers avoid such a home node anyway. Finally, a commit needs a majority of the
+// managers.
 func mayChange(top *topology.Topology, view *nodestate.View, faults api.ClusterFaults) bool {
 	isStalled := func(p nodestate.Peer) bool { return p.State == nodestate.Stalled }
 	hasStalledNode := slices.ContainsFunc(view.Peers(), isStalled)

@@ -14,6 +14,7 @@ import (
 func isArithmetic(op *kv.Op) bool { return op.Kind == kv.Increment || op.Kind == kv.Decrement }
 
 // writeCounter sets the counter of v, the new value of r. It adds the removals to the record's context.
+// The write continues a counter if it is an incr or decr of a live sibling (w.target). Any other write may start one.
 func (env *Env) writeCounter(v *Version, r *Record, w *write, res *kv.Result) {
 	if !v.Tombstone && w.exists && isArithmetic(w.op) {
 		env.applyArithmetic(v, r, w, res)
@@ -23,6 +24,8 @@ func (env *Env) writeCounter(v *Version, r *Record, w *write, res *kv.Result) {
 	if v.Tombstone || len(w.op.Beside) > 0 {
 		return
 	}
+	// Restored marks a total that was copied from a backup or another server. LacksLineages means that the cluster may
+	// have nodes of a release that cannot read such a counter.
 	isRestored := w.op.Restored && !env.LacksLineages
 	base, ok := findFirstValue(w.op, isRestored, v.Item.Value)
 	if !ok {
@@ -114,6 +117,7 @@ func correctResult(v *Version, res *kv.Result, total int64) {
 //
 // It returns those lanes. If a replaced sibling has a longer version of one, the result has that version. The lane's
 // proposer would otherwise continue it from the shorter one, and two records would disagree about its prefixes.
+// A write that is based on only one of several siblings (w.keepsOthers) replaces only the versions of that sibling.
 func (env *Env) removeReplaced(r *Record, w *write, kept Lanes) Lanes {
 	var removals []Removal
 	var longer []Lane

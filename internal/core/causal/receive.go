@@ -31,6 +31,7 @@ type Incoming struct {
 // Receiver is the state that keeps a delayed record from restoring a purged value in a store.
 type Receiver struct {
 	// Watermark is the one that the store has, and Promised the highest that its process has promised.
+	// To promise a watermark is to reject the replicated writes that have nothing newer than it.
 	Watermark, Promised kv.Watermark
 	Flush               Flush
 	IsHintStore         bool

@@ -23,6 +23,7 @@ func (s State) asCoordinator() State {
 func (v *View) Coordinator(
 	top *topology.View, home topology.Home, route *topology.Route, tried []kv.NodeID,
 ) kv.NodeID {
+	// A lower State is better: Healthy < Starting < Slow < Stalled < Down.
 	var best kv.NodeID
 	bestState, isBestAtHome := Down, true // A node that is down cannot beat this, even at home
 	for _, id := range route.CurrentReplicas() {
@@ -62,7 +63,8 @@ func (v *View) EquallyRanked(route *topology.Route, id kv.NodeID, tried []kv.Nod
 //
 // The current replicas are in their usual order, except that those at home come first. The leader is the first healthy
 // one, unless self comes before it. In that case self leads, or gives way to a later replica in a better state. If
-// self is slow, it gives way only after all later replicas have learned that it is slow.
+// self is slow, it gives way only after all later replicas have learned that it is slow. Peer.Unaware marks
+// those that may not have.
 //
 // This rule ensures that some replica leads, even if the nodes disagree about which of them are slow. Consider the
 // first replica that has not given way. All replicas before it have, so it knows that they are slow, and it leads. Two

@@ -24,6 +24,7 @@ var (
 )
 
 // parseExpiry converts an argument of at least minimum to an expiration time, which is never 0.
+// A positive TTL counts from t.Now + t.TTLLead. The lead is 0 unless the system clock has jumped ahead; see [Time].
 func (u timeUnit) parseExpiry(command, arg []byte, minimum int64, t Time) (expiry int64, failure resp.Value) {
 	n, ok := ParseInt(arg)
 	if !ok {
@@ -95,6 +96,7 @@ func runExpire(unit timeUnit) RunFunc {
 	}
 }
 
+// expireToOp translates a request without options. As in Redis, a time that has passed deletes the key.
 func expireToOp(unit timeUnit) opFunc {
 	return func(op *kv.Op, args [][]byte, clock func() Time) bool {
 		t := clock()

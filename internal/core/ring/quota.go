@@ -89,7 +89,8 @@ func apportion(total int, claims []claim) []int {
 	}
 }
 
-// maxReplicas returns how many replicas node i can hold.
+// maxReplicas returns how many replicas node i can hold: one of each bucket, or only as many as it has now if it is out
+// of space.
 func (p *placer) maxReplicas(i, buckets int) int {
 	if p.nodes[i].Full {
 		return p.count[i]

@@ -24,6 +24,7 @@ func (r *Round) canEvict(t *Tally) bool {
 }
 
 // onAppliedForEviction checks the third condition, after the plain reads have got their new results.
+// It then restores the saved results of the first attempt, which by the second condition are those of every attempt.
 func (r *Round) onAppliedForEviction() Action {
 	if r.effect.hasDependentWrite {
 		return r.fail(Superseded)

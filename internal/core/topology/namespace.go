@@ -187,6 +187,7 @@ func (t *Topology) UpdateNamespace(prefix []byte, u NamespaceUpdate, now int64) 
 	}
 	if t.Mode(prev) == t.Mode(&ns) && !changesLayout(prev, &ns) {
 		next.Namespaces[pos] = ns
+		// If the keys stop being a cache, neither an eviction nor a delayed flush of that cache may remove them.
 		next.fenceEvictions(prev, &ns)
 		next.cancelFlushesOfCaches(t.Namespaces)
 		return next, nil

@@ -69,6 +69,7 @@ func (c *Coordinator) apply(w *worker, d *driver) bool {
 		c.counters.shared.Add(int64(count - 1))
 	}
 	d.proposal = a.proposal
+	// A new value may be sent as a patch of the base's value. MaxLen is 0 if it is too short for that to be worthwhile.
 	if patch.MaxLen(a.item.Value) > 0 && !effect.KeepsValue() {
 		d.findPatch(a.base)
 	}
@@ -210,6 +211,8 @@ func (a *application) recordAccess(t *task, effect command.Effect, now int64) {
 // copyResultValue copies the value of a Get out of the round's buffers. Values for the leader's own batch go into
 // that batch, and those for other batches into new memory. A program keeps its output, and any other result has its
 // value cleared.
+// If the value exceeds the batch's memory budget (Cover), the Get is deferred, provided that the router can safely
+// repeat it (mayDeferLate).
 func (t *task) copyResultValue(leader *worker) {
 	v := t.result.Item.Value
 	t.result.Item.Value = nil

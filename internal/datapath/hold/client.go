@@ -102,6 +102,8 @@ func (c *Client) Place(top *topology.View, keys []Key) (h *Hold, held int) {
 	h.mu.Lock()
 	h.renewal = time.AfterFunc(tick, h.renew)
 	h.mu.Unlock()
+	// Wait until each key is held: a strong key by a write quorum, and an always-writable key by its coordinator, which
+	// runs all operations on it.
 	for i := range keys {
 		place := keys[i].place
 		switch {

@@ -102,6 +102,7 @@ func (t *Table) IsEmpty() bool { return t == nil || (t.index.isEmpty() && !t.hol
 
 // Lookup returns the tag of the holds on a key, or 0 if it has none. It takes no lock, and may report a hold on
 // another key. Call it after reading the key's record.
+// After a restart, the earlier holds are unknown, so it returns the tag that stands for several holds.
 func (t *Table) Lookup(hash uint64) Tag {
 	switch {
 	case t.IsEmpty():

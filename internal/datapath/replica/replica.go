@@ -126,6 +126,7 @@ func (r *Local) Read(c *Call) bool {
 		}
 		return c.completeWith(Failed, fmt.Errorf("read: %w", err))
 	}
+	// c.Causal is nil for a strong key. If the record of such a key has causal metadata, it is a leftover.
 	if c.Causal == nil && !r.admitLookup(c, f) {
 		return true
 	}
@@ -166,6 +167,8 @@ func (r *Local) Read(c *Call) bool {
 const tightLimit = 64 << 10
 
 // loadRecord reads a record into c.Found, and returns c.Buf with the value appended.
+// It reads only the head if the caller wants no value, if the value exceeds c.MaxValueLen, or if the caller already has
+// this version of the value (c.ValueOf).
 func (r *Local) loadRecord(c *Call) (buf []byte, err error) {
 	isTight := c.MaxValueLen > 0 && c.MaxValueLen < tightLimit
 	if c.NoValue || isTight || !c.ValueOf.IsZero() {

@@ -34,6 +34,7 @@ func (r *Local) BucketCount() int { return len(r.Trees.buckets) }
 
 // VerifyBucket reads a bucket, marks its corrupt records, and checks its Merkle tree and usage
 // counters. It calls pause with the size of each chunk, including the last, partial one.
+// It also rebuilds a shallow tree, which has far fewer leaves than a rebuild would give it.
 func (r *Local) VerifyBucket(
 	ctx context.Context, b kv.Bucket, counters *VerifyCounters, pause func(bytes int) error,
 ) error {

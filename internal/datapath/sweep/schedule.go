@@ -82,11 +82,13 @@ func NewSchedule(engine store.Engine, top func() *topology.View) *Schedule {
 }
 
 // AddRecord makes a bucket due when the newly written rec needs a sweep.
+// A record that a flush hides can still arrive from a replica that has not swept it yet. The due index does not cover
+// such a record, so the bucket needs another scan.
 func (s *Schedule) AddRecord(b kv.Bucket, key []byte, rec *store.Record) {
 	switch sched, due := &s.buckets[b], store.DueTime(rec); {
 	case due == store.DueNow:
 		lowerDueTime(&sched.purgeDue, due)
-	case IsFlushed(s.topology(), key, rec): // The sender has not swept since the flush
+	case IsFlushed(s.topology(), key, rec):
 		sched.scannedEpoch.Store(0)
 	case due != store.NeverDue:
 		lowerDueTime(&sched.expireDue, due)

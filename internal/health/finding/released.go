@@ -7,7 +7,8 @@ import (
 	"unkai/internal/api"
 )
 
-// This file derives from findings the released JSON that predates them.
+// Earlier releases reported problems in JSON keys that predate findings, and those keys must not change. This file
+// derives their values from findings.
 
 // ListWarnings returns the text of each warning, for the key "warnings".
 func ListWarnings(findings []api.Finding, self api.Subject) (out []string) {
@@ -57,7 +58,8 @@ func ToImpairment(f api.Finding) api.Impairment {
 	return i
 }
 
-// withoutRemedy lists the kinds whose released reason is only the fact.
+// withoutRemedy lists the kinds for which Impairment.Reason is only the fact. For the other kinds it is the whole text
+// of the finding, and Impairment.Fact has the fact alone.
 var withoutRemedy = []*Kind{TopologyStale, RedisAddressUnreachable, TooManySiblings, TaskFailing}
 
 // FromImpairment decodes a finding. An unknown task, as of a later release, counts as [TaskFailing].

@@ -103,7 +103,7 @@ func (p *Ports) ServeClients(cfg redis.Config) {
 // Serve passes a listener to the frontend, which closes it in CloseClients. Only a TCP port uses TLS.
 func (p *Ports) Serve(protocolName string, l net.Listener, newProtocol func(*frontend.Conn) frontend.Protocol) {
 	p.unserved = slices.DeleteFunc(p.unserved, func(other net.Listener) bool { return other == l })
-	listen.SetPacer(l, p.Gate)
+	listen.SetPacer(l, p.Gate) // Lets the gate delay the acceptance of new connections
 	if l.Addr().Network() != "unix" {
 		l = p.Certs.WrapListener(l, certs.PortClients, p.cfg.MaxConns)
 	}

@@ -32,9 +32,9 @@ func NewStatus(version string, uptime time.Duration, notReady string, cert *api.
 	return out
 }
 
-// JoinProblems returns the released key "problem": a split, and the problems of the clock, the ballots and the
-// certificate.
-// Without any, it returns the reason why s rejects clients.
+// JoinProblems returns the text for the JSON key "problem" of a status. It lists a split, which is another cluster at a
+// --join address, and the problems of the clock, the ballots and the certificate. Without any, it returns the reason
+// why s rejects clients.
 func JoinProblems(s *api.Status) string {
 	var all []string
 	if s.Split != nil {

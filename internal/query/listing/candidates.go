@@ -66,6 +66,7 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 	}
 	top := l.View()
 	h, read, err := l.collectHashes(&q)
+	// The response also reports whether the query covers a live value that could not be indexed.
 	hasUnreadable := false
 	if err == nil {
 		hasUnreadable, err = l.hasUnreadable(&q)
@@ -93,7 +94,8 @@ func (l *Lister) handleQuery(in *wire.Reader) ([]byte, error) {
 }
 
 // acquireQuerySlot returns the pool in which it has taken a slot, or nil. It does not wait, because other replicas may
-// complete the requester's quorum. A query without conditions is a scan.
+// complete the requester's quorum. A query with conditions takes a slot for lookups, or else one for scans. A query
+// without conditions is a scan, and can only take the latter.
 func (l *Lister) acquireQuerySlot(q *queryRequest) *slotPool {
 	if len(q.conditions) > 0 && l.lookups.tryAcquire() {
 		return l.lookups

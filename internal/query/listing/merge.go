@@ -61,6 +61,8 @@ func (l *Lister) newBucketListing(query *kv.List, q *listRequest, use purpose) *
 }
 
 // chooseFlags returns the flags of a request. isValueSource is true for the replica that is to return the values.
+// The other replicas send no values. With countValues, they still count them against the byte limit, so that identical
+// replicas end their responses at the same key. omitSizes lets a replica report the sizes as 0.
 func chooseFlags(query *kv.List, content Content, isValueSource bool) byte {
 	switch {
 	case content == ValueDigests && isValueSource:

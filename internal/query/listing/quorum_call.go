@@ -129,6 +129,8 @@ func (bl *bucketListing) nextTargets(callAll bool) (m quorum.Mask) {
 // requiredResponses returns how many current replicas must respond.
 // For strong keys, R responses include every acknowledged write. W matching responses also show that a record is
 // chosen, so that its key needs no further read.
+// For always-writable keys, one response is enough. A backup needs half of the replicas, because a node on the small
+// side of a partition could report keys as absent that it has never received.
 func (bl *bucketListing) requiredResponses() int {
 	switch {
 	case bl.strong:

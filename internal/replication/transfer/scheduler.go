@@ -159,6 +159,7 @@ func (m *Migrator) startTransfers(ctx context.Context, todo []transferTask) bool
 func (m *Migrator) acquireSlot(ctx context.Context, b kv.Bucket) bool {
 	for {
 		top := m.Topology()
+		// The senders share maxClusterTransfers. A node gets more slots if the bucket's replicas are distant.
 		senders := max(1, len(top.Nodes)-1)
 		slots := max(2, maxClusterTransfers/senders) * m.DistanceFactor(top.Route(b).Members)
 		m.mu.Lock()

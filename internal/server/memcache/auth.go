@@ -204,7 +204,7 @@ func (c *conn) handleSASL(req *request, body []byte) {
 	}
 	text := c.authenticate(string(user), string(password), "Authenticated", "")
 	if text == "Authenticated" {
-		c.afterSASL = true
+		c.afterSASL = true // The next request chooses the protocol again, so that text clients can use SASL too
 		c.appendTextPacket(req, success, text)
 	} else {
 		c.appendTextPacket(req, authFailure, text)

@@ -103,6 +103,9 @@ func (c *conn) appendMetaReply(req *request, op *kv.Op, res *kv.Result) {
 
 // appendMetaFlags appends the return flags in the order of the request. A t flag before a T flag
 // reports the old TTL.
+// The flags are O (opaque token), k (key), c (CAS unique), s (size), t (TTL), f (client flags), h (fetched before) and
+// l (seconds since the last access). T sets a TTL, and N that of an item which the command creates. They return
+// nothing, but change what a later t reports.
 func (c *conn) appendMetaFlags(req *request, op *kv.Op, res *kv.Result, ok bool) {
 	expiry := originalExpiry(op, res)
 	flags := req.flagTokens

@@ -13,8 +13,9 @@ import (
 // An MGET of several records needs no steps. Its reads form batches, and their values are encoded as they arrive.
 //
 // Libraries take an error in an array for a miss, so a failure must replace the whole reply. The reply therefore stays
-// in a buffer until it is complete. While memory is scarce, a large one is sent as it grows, and a failure then closes
-// the connection. That would make phpredis forget its database (exchange.go), so it does not apply there.
+// in a buffer until it is complete. While memory is scarce, a large one is streamed instead, and a failure then closes
+// the connection. After such a close, phpredis would send its requests to database 0 (exchange.go). A client that may
+// be phpredis and has selected another database therefore always gets a buffered reply.
 
 // mgetReply is the reply to the running MGET.
 type mgetReply struct {

@@ -13,8 +13,9 @@ import (
 // incomingPrefix starts the names of SSTables that were written but not ingested.
 const incomingPrefix = "incoming-"
 
-// wasIngested reports whether the SSTable that starts with key was ingested. If the key is
-// unreadable, it consults the SSTable bounds in Pebble's metadata.
+// wasIngested reports whether the SSTable that starts with key was ingested. readCounts then adds that SSTable's
+// provisional delta to the counts. If the key is unreadable, wasIngested consults the SSTable bounds in Pebble's
+// metadata.
 func (d *database) wasIngested(key []byte) (bool, error) {
 	if _, ok, err := readKey(d, bytes.Clone(key), 0); err == nil {
 		return ok, nil

@@ -151,7 +151,7 @@ func (s *shard) finishCommit(dropCounts []atomic.Uint32) (*store.Write, int64) {
 	p := s.inFlightBuffer()
 	for i := range p.entries {
 		entry := &p.entries[i]
-		if entry.dead {
+		if entry.dead { // A later entry of this buffer has replaced it
 			continue
 		}
 		id, key := keyID{entry.mixed, dropCounts[entry.bucket].Load(), entry.bucket}, p.keyOf(entry)

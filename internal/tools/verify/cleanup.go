@@ -45,6 +45,7 @@ func (v *verifier) deleteAtEndpoints(keys []string, err error) error {
 }
 
 // deleteTestKeys deletes every key that nextKey may have returned.
+// Each slot moves on to a new key, its next generation, after opsPerKey operations.
 func (v *verifier) deleteTestKeys() error {
 	var keys []string
 	for slot := range v.slotOps {
