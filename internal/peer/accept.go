@@ -267,6 +267,7 @@ func (t *Transport) serverHandshake(c net.Conn, gateway, usesTLS bool) (*establi
 		hc.link = t.newLink(remote.self, remote.class)
 	}
 	if hc.link != nil {
+		hc.link.SetBootID(remote.bootID)
 		local.evidence = hc.link.Shown()
 		err = t.checkEvidence(hc, usesTLS)
 	}

@@ -263,6 +263,7 @@ func (t *Transport) clientHandshake(c net.Conn, class connClass, want kv.NodeID)
 	}
 	if status == helloOK && link != nil && sharesHistory(local, remote) {
 		hc.link = link
+		link.SetBootID(remote.bootID)
 		return hc, link.Check(remote.evidence)
 	}
 	return hc, handshakeError(status, local, remote)

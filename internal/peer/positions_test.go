@@ -244,3 +244,33 @@ func TestVoteDuringStartIsInTheHistory(t *testing.T) {
 		t.Errorf("the node lacks the position %+v that it has reported: %v", p, err)
 	}
 }
+
+// A starting process reports its node's previous run until it begins its own. A message from that time can arrive after
+// one on another connection that has the new run.
+func TestOvertakenMessageOfStartingProcess(t *testing.T) {
+	const bootID = 7
+	for name, tc := range map[string]struct {
+		sender uint64
+		want   error
+	}{"same process": {bootID, nil}, "another process": {bootID + 1, positions.ErrUnchecked}} {
+		var earlier, starting, receiver positions.Tracker
+		file := new(historyFile)
+		err := errors.Join(earlier.Load(file, 0, 0), earlier.BeginRun(1, 1, 0), starting.Load(file, 0, 0))
+		err = errors.Join(err, receiver.Load(new(historyFile), 0, 0))
+		slow, fast := receiver.NewLink(1), receiver.NewLink(1)
+		slow.SetBootID(tc.sender)
+		fast.SetBootID(bootID)
+		before := starting.NewLink(2).Position()
+		err = errors.Join(err, starting.BeginRun(1, 2, 0))
+		after := starting.NewLink(2).Position()
+		if err = errors.Join(err, fast.Receive(after)); err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(slow.Receive(before), slow.ReceiveAdvance(0)); !errors.Is(err, tc.want) {
+			t.Errorf("%s: got %v, want %v", name, err, tc.want)
+		}
+		if got := receiver.ListLatest()[1].Run; got != after.Run {
+			t.Errorf("%s: the evidence has the run %+v, want %+v", name, got, after.Run)
+		}
+	}
+}

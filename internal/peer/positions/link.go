@@ -22,6 +22,7 @@ type Link struct {
 	tracker *Tracker
 	subject *subject
 	shown   []history.Position
+	bootID  uint64 // Of the other node's process; see SetBootID
 
 	sentVersion  uint64 // Tracker.version of the last full position, plus 1; 0 before the first one
 	sentCommit   uint64
@@ -41,6 +42,9 @@ func (t *Tracker) NewLink(other kv.NodeID) *Link {
 	}
 	return &Link{tracker: t, subject: s, shown: s.evidence.Positions()}
 }
+
+// SetBootID names the process at the other end. Call it before the first message.
+func (l *Link) SetBootID(id uint64) { l.bootID = id }
 
 // Shown returns the evidence that the other node must check.
 func (l *Link) Shown() []history.Position { return l.shown }
@@ -116,6 +120,9 @@ func (l *Link) record() error {
 		l.receivedVersion = math.MaxUint64 // A later message records the position
 		return nil
 	}
+	if l.isOvertaken() {
+		return nil
+	}
 	if l.received.Number != 0 { // A node without a position has no history yet, or knows that it is an old copy
 		heard := s.evidence.Heard
 		isSameRun := len(heard) == 1 && heard[0].Run == l.received.Run
@@ -125,6 +132,7 @@ func (l *Link) record() error {
 		if !s.evidence.Record(l.received, l.shown) {
 			return ErrUnchecked
 		}
+		s.reporter = l.bootID
 		if !isSameRun {
 			// The node's other connections must repeat that test at their next message, even one without an advance.
 			s.version.Add(1)
@@ -135,4 +143,15 @@ func (l *Link) record() error {
 	}
 	l.receivedVersion = s.version.Load()
 	return nil
+}
+
+// isOvertaken reports whether the other process sent l.received before it began its run, and has since reported that
+// run on another connection. The run begins after the older position, so the evidence covers it. Closing the
+// connection would leave the requests on it in doubt. Tracker.mu must be held.
+func (l *Link) isOvertaken() bool {
+	heard := l.subject.evidence.Heard
+	if l.bootID == 0 || l.bootID != l.subject.reporter || len(heard) != 1 {
+		return false
+	}
+	return l.received.Incarnation == heard[0].Incarnation && l.received.Number == heard[0].Number-1
 }

@@ -68,6 +68,7 @@ type subject struct {
 	isDropped bool
 	evidence  history.Evidence
 	savedRun  history.Run   // The latest run in the file when this process started
+	reporter  uint64        // The boot ID of the process whose position was last recorded, or 0
 	received  uint64        // The number of full positions that this process has received
 	version   atomic.Uint64 // Changes when the runs in evidence.Heard change
 }

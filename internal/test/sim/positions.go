@@ -37,6 +37,8 @@ func (e *endpoint) connect(o *endpoint) *session {
 			return nil
 		}
 		s.dialerLink, s.listenerLink = from.NewLink(o.id), to.NewLink(e.id)
+		s.dialerLink.SetBootID(o.bootID)
+		s.listenerLink.SetBootID(e.bootID)
 		if s.listenerLink.Check(s.dialerLink.Shown()) != nil || s.dialerLink.Check(s.listenerLink.Shown()) != nil {
 			return nil
 		}
