@@ -288,7 +288,8 @@ func (sim *Simulation) endProcess(h *host) {
 	}
 	close(h.stopped)
 	h.mu.Unlock()
-	if sim.cfg.Memory {
+	// A resumed original loses its disks too. Until it reached a peer, it may have acknowledged writes alone.
+	if sim.cfg.Memory || e == sim.resumed {
 		sim.recordLostCopies(h, "", h.durableDisks())
 	}
 	sim.recheckLinks()
