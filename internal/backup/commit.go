@@ -53,6 +53,8 @@ func (u *Updater) finishUpdate() error {
 	return u.commit(!hasGaps)
 }
 
+// commit replaces each part's files with its staged ones, and saves the manifest, which is the commit point.
+// isComplete means that no part has a gap.
 func (u *Updater) commit(isComplete bool) error {
 	d, m := u.Dir, &u.Dir.Manifest
 	for part, files := range m.Staged {
@@ -70,14 +72,18 @@ func (u *Updater) commit(isComplete bool) error {
 	m.Reconstructed = false
 	m.Keys = u.KeyCounts().Total
 	m.EndedAt = time.Now().UnixMilli()
-	if err := u.clearStaged(); err != nil || !isComplete {
-		return err // an unlisted file may hold keys of a gap
+	if err := u.clearStaged(); err != nil { // It saves the manifest
+		return err
+	}
+	if !isComplete {
+		return nil // The unlisted files stay, because they may hold the keys of a gap
 	}
 	names, err := d.listFiles()
 	return errors.Join(err, d.removeUnlessRead(m.unlistedFiles(names)))
 }
 
-// describeUpdate makes the manifest describe this update as an incomplete one.
+// describeUpdate records this update's start and settings in the manifest. It leaves the update incomplete, as a new
+// backup needs before its first commit. commit then sets Complete.
 func (u *Updater) describeUpdate(m *Manifest) {
 	if m.Complete {
 		m.LastCompleteAt = m.StartedAt

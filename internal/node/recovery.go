@@ -26,9 +26,10 @@ func (n *instance) openJournal() error {
 	}
 	n.data.journal = journal
 	n.hintLoss = recovery.OpenHintLoss(n.data.dir.HintLossFile(), n.cfg.Log)
-	// An operator may forget to remove --restored after a restore. RestoredFlag considers the directory unchanged if
-	// the node last served with that flag, on these files and at this address; a copy for staging has another address.
-	// If that run also ended with a graceful shutdown, the flag is left over, and the node ignores it.
+	// With cfg.Restored, the node treats its directory as a snapshot that a recovery merges with those of other nodes.
+	// An operator requests that with --restored, and may forget to remove the flag afterwards. The flag is left over if
+	// the node last served with it, on these files and at this address, and then shut down gracefully. A copy for
+	// staging has another address.
 	n.data.restoredFlag = recovery.RestoredFlag{
 		Journal: journal,
 		Dir:     n.data.dir,
@@ -135,8 +136,10 @@ func (d *localData) inspectSnapshot() error {
 // next step needs a restart.
 func (n *instance) runRecovery(ctx context.Context) error {
 	defer n.interruptOnFailure()()
+	// A recovery can wait indefinitely, so Start may return now. That requires a topology, because the caller of Start
+	// may use Node.Topology at once.
 	if n.members.KnownTopology() != nil {
-		n.process.onWaiting() // Lets Start return; without a topology, Node.Topology would return nil
+		n.process.onWaiting()
 	}
 	switch {
 	case n.recovery.Pending() == nil:

@@ -10,7 +10,7 @@ const (
 	// breaks each new connection. After a longer time the node is down, not slow.
 	maxDisconnect Millis = 1500
 	// A node with very little CPU time loses its connections, and needs seconds to restore them. If it
-	// was late before and returns within maxAbsence, it is slow with at least returnScore. Without new
+	// had a score above 0 and returns within maxAbsence, it is slow with at least returnScore. Without new
 	// evidence, that score drains to 0 in about a second, which ends the verdict.
 	maxAbsence  Millis = 10_000
 	returnScore Millis = 100
@@ -31,7 +31,7 @@ type role struct {
 	isNeighbor       bool
 	isSuspect        bool
 	watchedUntil     Millis // A suspect without evidence is dropped then
-	hasDelayedClient bool   // Only then does this process ask others to measure the suspect
+	hasDelayedClient bool   // A request to the suspect was late, so this process may ask others to measure it
 }
 
 // peerState is what a Detector knows about one process of a peer.
@@ -39,7 +39,7 @@ type peerState struct {
 	id kv.NodeID
 	role
 	bootID         uint64
-	lateBootID     uint64 // Of a process that was late when it lost its connection; 0 once it is back
+	lateBootID     uint64 // Of a process that had a score above 0 when it disconnected; 0 once it is back
 	isUp           bool   // Connected at the last step
 	isServing      bool   // Neither starting nor stopping
 	hasReconnected bool   // Since the first evidence; the peer is then reported as slow even while disconnected
@@ -52,7 +52,7 @@ type peerState struct {
 	measuredSince Millis // The responses to earlier health checks do not count
 	lacksNews     bool   // A Finding about some node's health has changed since the last health check
 	isWaiting     bool   // A health check has been sent since the last response
-	waited        Millis // For that response
+	waited        Millis // How long the unanswered health check has been waiting
 	latency       Millis // Of the last response
 
 	report       Report
@@ -86,8 +86,8 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > maxDisconnect) {
 		p.reset(now, conn.BootID)
 	}
-	// A verdict keeps its report during a brief disconnect. A report can also arrive from a peer that
-	// this process cannot reach. Starved outlives the report and still gives the verdict its cause. The
+	// An old report expires, except during a brief disconnect, when the verdict still needs it. A report can also arrive
+	// from a peer that this process cannot reach. Starved outlives the report and still gives the verdict its cause. The
 	// readers of Disk check the report's age themselves.
 	if now-p.reportedAt > reportLifetime && conn.BootID == p.bootID {
 		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}

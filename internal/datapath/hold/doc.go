@@ -14,6 +14,7 @@
 // # Terms
 //
 //   - A hold is a set of key hashes in the memory of their replicas. Its owner is the process that has placed it.
+//   - A wait is a request that a replica answers once the holds on some keys have ended.
 //   - A tag identifies the holds on a key ([kv.Result.Hold]).
 //   - A hold has a lease, which its owner renews up to a maximum age. A wait breaks a hold whose lease has ended.
 //

@@ -33,7 +33,7 @@ type exchange struct {
 
 // request is the part of an exchange for one node.
 type request struct {
-	to     kv.NodeID
+	to     kv.NodeID // Hold.Release sets it to 0, so that a response counts toward no quorum and is not repeated
 	hashes []uint64
 	names  []byte // Only for msgPlace; see message.prefixes
 	status status
@@ -214,6 +214,8 @@ func (x *exchange) repeatFailed() {
 }
 
 // awaitOthers briefly waits for the healthy nodes that are no farther than the round trip that a quorum has taken.
+// Release counts only the replicas that have confirmed the hold before the writes, so these extra confirmations let the
+// hold survive the failure of a replica.
 func (x *exchange) awaitOthers(roundTrip time.Duration) {
 	cfg := &x.client.cfg
 	deadline := time.NewTimer(distance.HedgeDelay(time.Duration(0)))
