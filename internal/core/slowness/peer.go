@@ -86,9 +86,9 @@ func (p *peerState) observe(now, elapsed Millis, conn Peer) {
 	if conn.BootID != p.bootID && (conn.BootID != 0 || now-p.upAt > maxDisconnect) {
 		p.reset(now, conn.BootID)
 	}
-	// An old report expires, except during a brief disconnect, when the verdict still needs it. A report can also arrive
-	// from a peer that this process cannot reach. Starved outlives the report and still gives the verdict its cause. The
-	// readers of Disk check the report's age themselves.
+	// An old report expires, except during a brief disconnect, when the verdict still needs it. A report can also
+	// arrive from a peer that this process cannot reach. Starved outlives the report and still gives the verdict its
+	// cause. The readers of Disk check the report's age themselves.
 	if now-p.reportedAt > reportLifetime && conn.BootID == p.bootID {
 		p.report = Report{Disk: p.report.Disk, Starved: p.report.Starved}
 	}
