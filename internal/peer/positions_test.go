@@ -250,9 +250,13 @@ func TestVoteDuringStartIsInTheHistory(t *testing.T) {
 func TestOvertakenMessageOfStartingProcess(t *testing.T) {
 	const bootID = 7
 	for name, tc := range map[string]struct {
-		sender uint64
-		want   error
-	}{"same process": {bootID, nil}, "another process": {bootID + 1, positions.ErrUnchecked}} {
+		sender, votes uint64
+		want          error
+	}{
+		"same process":      {bootID, 0, nil},
+		"another process":   {bootID + 1, 0, positions.ErrUnchecked},
+		"clone with a vote": {bootID, 1, positions.ErrUnchecked},
+	} {
 		var earlier, starting, receiver positions.Tracker
 		file := new(historyFile)
 		err := errors.Join(earlier.Load(file, 0, 0), earlier.BeginRun(1, 1, 0), starting.Load(file, 0, 0))
@@ -261,6 +265,7 @@ func TestOvertakenMessageOfStartingProcess(t *testing.T) {
 		slow.SetBootID(tc.sender)
 		fast.SetBootID(bootID)
 		before := starting.NewLink(2).Position()
+		before.Votes += tc.votes
 		err = errors.Join(err, starting.BeginRun(1, 2, 0))
 		after := starting.NewLink(2).Position()
 		if err = errors.Join(err, fast.Receive(after)); err != nil {

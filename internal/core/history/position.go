@@ -32,6 +32,10 @@
 //   - The copy lacks only writes that a lazy sync policy had not fsynced, as after a power failure.
 //   - A process is reverted with its memory to less than a heartbeat ago, or ends before it connects. It is then
 //     detected only if it has fewer commits than the evidence.
+//   - A process is reverted with its memory to a time when it was the only replica of a bucket. It serves that bucket
+//     until a peer contacts it.
+//   - A process is cloned with its memory while it starts. The clone is noticed only when it votes, connects or begins
+//     its run.
 //   - The copy has started [MaxRuns] times beside members that lack the evidence against it.
 //
 // If two copies of a directory have both run, each can lack a position of the other. The node is then refilled from

@@ -153,5 +153,6 @@ func (l *Link) isOvertaken() bool {
 	if l.bootID == 0 || l.bootID != l.subject.reporter || len(heard) != 1 {
 		return false
 	}
-	return l.received.Incarnation == heard[0].Incarnation && l.received.Number == heard[0].Number-1
+	isPreviousRun := l.received.Incarnation == heard[0].Incarnation && l.received.Number == heard[0].Number-1
+	return isPreviousRun && l.received.Votes <= heard[0].Votes
 }
