@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"errors"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -22,18 +24,32 @@ func (c disasterCluster) convertToHashTags(m *harness.Member) {
 }
 
 // startBackupProxy forwards to a node's HTTP port. It asks allow about each request for a part, and rejects the
-// others. The command also sends requests directly to the nodes.
+// others. It takes that node's place in the list of nodes, because the command would otherwise bypass a proxy that has
+// responded slowly.
 func startBackupProxy(t *testing.T, m *harness.Member, allow func() bool) *harness.Member {
 	proxy := testenv.NewTransparentProxy(m.HTTPAddr)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/backup" && !allow() {
 			http.Error(w, "rejected by the test", http.StatusForbidden)
 			return
 		}
+		r.Header.Del("Accept-Encoding") // ModifyResponse needs plain text
 		proxy.ServeHTTP(w, r)
 	}))
+	address := server.Listener.Addr().String()
+	proxy.ModifyResponse = func(r *http.Response) error {
+		if r.Request.URL.Path != "/v1/nodes" {
+			return nil
+		}
+		list, err := io.ReadAll(r.Body)
+		err = errors.Join(err, r.Body.Close())
+		r.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(string(list), m.HTTPAddr, address)))
+		r.Header.Del("Content-Length")
+		return err
+	}
+	server.Start()
 	t.Cleanup(server.Close)
-	return &harness.Member{Process: &harness.Process{HTTPAddr: strings.TrimPrefix(server.URL, "http://")}}
+	return &harness.Member{Process: &harness.Process{HTTPAddr: address}}
 }
 
 func TestInterruptedUpdateAfterConversionKeepsAllKeys(t *testing.T) {
