@@ -47,7 +47,7 @@ type Local struct {
 	crowded            crowdedKeys
 	hints              *Hints               // Set if the records are hints
 	backgroundReads    *semaphore.Weighted  // One unit for each goroutine of long_reads.go
-	stopReads          sync.Once            // Acquires all units for good
+	stopReads          sync.Once            // Takes all units and never releases them
 	onPurge            func(hash uint64)    // See WatchPurges
 	isReserved         func(kv.Ballot) bool // See EnableVolatilePromises
 }
