@@ -86,7 +86,8 @@ func (w *worker) readLocal(t *task, call *replica.Call, index int) (isDone bool)
 	}
 	if !isDone {
 		w.call = new(replica.Call) // The replica owns call until it responds
-		w.awaitResponse(0)
+		w.pendingResponses++
+		w.scheduleHedge(0)
 	} else if call.Found.Unsynced { // The replica has moved the value to its own buffer, and the fsync has just ended
 		call.Buf = w.batch.Values
 	}

@@ -86,7 +86,12 @@ func (w *worker) flushMessages() {
 }
 
 func (w *worker) sendMessage(m *readMessage) {
-	w.awaitResponse(w.c.roundTrip(m.To))
+	w.pendingResponses++
+	// A read that has gone to all of its replicas cannot be hedged, and must not postpone the hedge of the others.
+	canBeHedged := func(read int) bool { return w.reads[read].tally.Unsent() != 0 }
+	if slices.ContainsFunc(m.reads, canBeHedged) {
+		w.scheduleHedge(w.c.roundTrip(m.To))
+	}
 	m.Done = m
 	w.c.cfg.SendReads(&m.Reads)
 }

@@ -89,10 +89,9 @@ func (w *worker) readMore(r *directRead, wantsValue bool) {
 // never is a time since worker.waitStart that does not arrive.
 const never = time.Duration(math.MaxInt64)
 
-// awaitResponse records that a replica at the given distance owes the worker a response to reads. A batch waits for its
-// last response anyway, so all of its reads are overdue at the same time.
-func (w *worker) awaitResponse(roundTrip time.Duration) {
-	w.pendingResponses++
+// scheduleHedge sets the time by which a replica at the given distance should have responded to reads. A batch waits
+// for its last response anyway, so all of its reads are overdue at the same time.
+func (w *worker) scheduleHedge(roundTrip time.Duration) {
 	at := distance.HedgeDelay(roundTrip)
 	if !w.waitStart.IsZero() {
 		at += time.Since(w.waitStart)
