@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"unkai/internal/core/kv"
 	"unkai/internal/core/topology"
 	"unkai/internal/node"
 )
@@ -69,11 +70,24 @@ func (sim *Simulation) startCopy(h *host, e *endpoint) bool {
 	h.endpoint, h.dir, h.disk, h.hints = nil, dir, disks[0], disks[1]
 	sim.disconnect(e)
 	sim.startHost(h)
+	// An original that is the only replica of a bucket consults no peer before it responds, so nothing could keep it
+	// from serving old data. It is never resumed.
+	if isSoleReplica(n.Topology(), e.id) {
+		return true
+	}
 	f := sim.fork
 	sim.scheduleDuringFaults(sim.randomDuration(20*time.Second), "end fork", func() {
 		sim.retryFault("end fork", 120, func() bool { return sim.fork != f || sim.resumeOriginal() })
 	})
 	return true
+}
+
+// isSoleReplica reports whether a node is the only replica of some bucket.
+func isSoleReplica(top *topology.Topology, id kv.NodeID) bool {
+	self, _ := top.Node(id)
+	return slices.ContainsFunc(top.ReplicaSets, func(s topology.ReplicaSet) bool {
+		return slices.Equal(s.Replicas, []kv.Seat{self.Seat})
+	})
 }
 
 // disconnect makes e and its peers notice that their connections have ended.
@@ -86,17 +100,12 @@ func (sim *Simulation) disconnect(e *endpoint) {
 }
 
 // resumeOriginal destroys the copy and reconnects the original, if the cluster can tolerate that loss. Like a restore,
-// it needs a peer with evidence to be reachable. An original that was the only replica of a bucket consults no peer
-// before it responds, so nothing could keep it from serving old data.
+// it needs a peer with evidence to be reachable.
 func (sim *Simulation) resumeOriginal() bool {
 	f := sim.fork
 	h := f.host
 	sim.healPartitions()
 	if h.endpoint == nil || h.endpoint.id != f.endpoint.id || !sim.isFullyConnected() || !sim.canLoseHost() {
-		return false
-	}
-	hasOneReplica := func(s topology.ReplicaSet) bool { return len(s.Replicas) == 1 }
-	if slices.ContainsFunc(f.node.Topology().ReplicaSets, hasOneReplica) {
 		return false
 	}
 	sim.logf("RESUMED the original of host %d", h.number)
