@@ -86,6 +86,8 @@ func run(o options) error {
 	if err != nil {
 		return err
 	}
+	var heapBefore, heapAfter runtime.MemStats // These exclude readTotals, which allocates more than a small load
+	runtime.ReadMemStats(&heapBefore)
 	notifyCallgrind(startInstrumentation)
 	notifyCallgrind(zeroStats)
 	if err := c.send(l.measured); err != nil {
@@ -93,6 +95,7 @@ func run(o options) error {
 	}
 	time.Sleep(l.removalTime)
 	notifyCallgrind(stopInstrumentation)
+	runtime.ReadMemStats(&heapAfter)
 	after, err := readTotals(nodes, c)
 	if err != nil {
 		return err
@@ -104,6 +107,8 @@ func run(o options) error {
 	for name := range after {
 		after[name] -= before[name]
 	}
+	after["allocations"] = int64(heapAfter.Mallocs - heapBefore.Mallocs)
+	after["allocated_bytes"] = int64(heapAfter.TotalAlloc - heapBefore.TotalAlloc)
 	after["requests"] = int64(cmp.Or(l.requests, baseRequests*o.scale))
 	text, err := json.Marshal(after)
 	if err != nil {
@@ -163,11 +168,6 @@ func readTotals(nodes []*node.Node, c *clients) (map[string]int64, error) {
 			totals["peer_bytes"] += link.BytesIn + link.BytesOut
 		}
 	}
-	var memory runtime.MemStats
-	runtime.ReadMemStats(&memory)
-	totals["allocations"] = int64(memory.Mallocs)
-	totals["allocated_bytes"] = int64(memory.TotalAlloc)
-
 	written, err := readWrittenBytes()
 	totals["disk_bytes"] = written - totals["peer_bytes"] - c.bytes
 	return totals, err
