@@ -28,7 +28,8 @@
 //   - The state file marks an index as unbuilt before its entries are deleted.
 //   - Every stale entry is in the dirty set or in a dropped bucket, unless gcState.LostSets is
 //     positive.
-//   - With RelaxedSync, all indexes are rebuilt after a crash.
+//   - With RelaxedSync, a crash can undo a backfill that the state file records. All indexes are therefore rebuilt if
+//     the crashed process had saved that file. The entries of other writes are lost only with their records.
 //   - While this node has an item or tombstone of a strong key, a stale entry of that key is removed only when no
 //     other replica holds an older record.
 //

@@ -115,7 +115,8 @@ const (
 // savedState is the content of Config.StateFile.
 type savedState struct {
 	Indexes []indexState `json:"indexes"`
-	// Running is set with RelaxedSync until a graceful shutdown clears it.
+	// Running means that the file may be ahead of the store. With RelaxedSync, every save sets it, except for that of a
+	// graceful shutdown.
 	Running bool `json:"running,omitempty"`
 	// GC is missing if 0.2.0 wrote the file.
 	GC gcState `json:"gc,omitzero"`

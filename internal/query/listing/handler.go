@@ -129,9 +129,13 @@ func (l *Lister) runScan(s *listScan, read func() error) error {
 
 // listScan builds a replica's response to MsgListKeys.
 //
-// The flag wantValues includes the values in the response. countValues counts them against the byte limit even if
-// they are omitted. omitSizes allows the response to report their sizes as 0. wantDigests replaces each value with its
-// digest, which a backup compares with its own copy.
+// The sender asks several replicas for the same range, but only one of them for the values. It says so with flags:
+//
+//   - wantValues includes the values. wantDigests replaces each with its digest, which a backup compares with its own
+//     copy.
+//   - countValues counts the values against the byte limit even if they are omitted, so that identical replicas end
+//     their responses at the same key. Without wantValues, it means that another replica sends the values.
+//   - omitSizes allows the response to report the values' sizes as 0.
 type listScan struct {
 	listRequest
 	top     *topology.View
@@ -152,8 +156,9 @@ func (s *listScan) wantsOnlyVersions() bool {
 	return hasOtherValueSource || s.flags&omitSizes != 0
 }
 
-// selectValue reports whether addRecord needs the whole of the next record. A value's size excludes its index
-// terms, so it cannot be taken from the header.
+// selectValue reports whether addRecord needs the whole of the next record. The header suffices if the sender needs
+// neither the value nor its size, which excludes the index terms and is therefore not in the header. Two kinds of
+// record are read in any case: an always-writable one for its siblings, and that of a group for its keys.
 func (s *listScan) selectValue(e *store.HeadEntry) bool {
 	omitsValue := s.wantsOnlyVersions() || s.omitsDigest(&e.Record)
 	headerSuffices := omitsValue && e.CausalMetaLen == 0 && !s.top.IsGroupName(e.Key)
@@ -219,7 +224,7 @@ func (s *listScan) addRecord(e *store.Entry, corrupt bool) bool {
 	s.n++
 	s.size += len(e.Key) + keyOverhead
 	if s.flags&countValues != 0 || isGroup {
-		s.size += storedLen // The byte limit then ends all responses at the same key
+		s.size += storedLen // Also if it is omitted, so that identical replicas stop at the same key
 	}
 	return true
 }

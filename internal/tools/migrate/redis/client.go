@@ -84,8 +84,9 @@ func (c *Client) start() error {
 // Close closes the connection.
 func (c *Client) Close() { c.conn.close() }
 
-// Refresh reads the server's INFO again, which has its free memory and its databases. If it succeeds, all
-// earlier replies have come from Source.Run.
+// Refresh reads the server's INFO again, which has its free memory and its databases. It fails if the server has
+// restarted, or if its role or replicas have changed (run.go). Success therefore confirms that all earlier replies came
+// from the expected server.
 func (c *Client) Refresh() (err error) {
 	if c.info, err = c.conn.readInfo(); err != nil {
 		return err
@@ -132,10 +133,12 @@ func (c *Client) discoverDatabases() error {
 	c.addDatabase(0)
 	for db := 1; db < rediskey.Databases; db++ {
 		err := c.selectDatabase(db)
+		// An ACL may forbid SELECT. That is harmless only if INFO has listed the databases that have keys. Any other
+		// refusal means that the server has no more databases.
 		switch {
 		case isFatal(err), hasCode(err, "NOPERM") && !isListed:
 			return err
-		case err != nil: // The server has fewer databases, or INFO shows which of them the user needs
+		case err != nil:
 			return nil
 		}
 		c.addDatabase(db)
@@ -167,7 +170,7 @@ func (c *Client) Databases() []int {
 func (c *Client) CountKeys() (map[int]int64, error) {
 	databases, counts := c.Databases(), map[int]int64{}
 	var commands []string
-	for _, db := range databases { // One pipeline, because a follower calls this in each round
+	for _, db := range databases { // One pipeline, because --follow calls this for each batch of changed keys
 		if db != c.selected {
 			c.conn.queue("SELECT", strconv.Itoa(db))
 			commands = append(commands, "SELECT")
