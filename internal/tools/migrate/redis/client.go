@@ -85,8 +85,8 @@ func (c *Client) start() error {
 func (c *Client) Close() { c.conn.close() }
 
 // Refresh reads the server's INFO again, which has its free memory and its databases. It fails if the server has
-// restarted, or if its role or replicas have changed (run.go). Success therefore confirms that all earlier replies came
-// from the expected server.
+// restarted, or if its role or replicas have changed (run.go). Success therefore confirms that all earlier replies
+// came from the expected server.
 func (c *Client) Refresh() (err error) {
 	if c.info, err = c.conn.readInfo(); err != nil {
 		return err
