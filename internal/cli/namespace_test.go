@@ -89,6 +89,19 @@ func TestRestoreNamespaceSettings(t *testing.T) {
 	}
 }
 
+func TestRestoreWarnsOnlyOfCachesThatReceiveKeys(t *testing.T) {
+	n, dir := startNode(t), filepath.Join(t.TempDir(), "backup")
+	sendMemcached(t, n.ClientAddr().String(), "set cache:1 0 0 1\r\nx\r\nset cart:1 0 0 1\r\nx\r\nmn", "MN")
+	runExpecting(t, exitOK, "backup", dir, httpFlag(n))
+	runExpecting(t, exitOK, "namespace", "set", "cache:", "--evict", "--yes", httpFlag(n))
+	for flag, wantsNote := range map[string]bool{"--key=cache:1": true, "--key=cart:1": false, "--prefix=cart:": false} {
+		out := runExpecting(t, exitOK, "restore", dir, flag, endpointFlag(n))
+		if strings.Contains(out, "is a cache") != wantsNote {
+			t.Errorf("restore %s printed:\n%s", flag, out)
+		}
+	}
+}
+
 func TestNamespaceVariablesAreAppliedOrReported(t *testing.T) {
 	n := startNode(t)
 	app := newTestApp()

@@ -66,16 +66,19 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 // restoreNamespaceSettings applies the routing options and eviction of the namespaces that a restore
 // created. It runs once all namespaces exist, so a cache never covers the keys of a longer namespace.
 func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings) {
-	for _, ns := range have.Namespaces {
+	receiving := t.selectSettings(have, "")
+	for _, ns := range receiving.Namespaces {
 		if saved := findSavedNamespace(want, ns.Prefix); ns.Evict && (saved == nil || !saved.Evict) {
 			t.notef("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted",
 				ns.Prefix)
 		}
+	}
+	for _, ns := range have.Namespaces {
 		if isPlaceholder(ns.MaxBytes) {
 			t.placeholders[ns.Prefix] = ns.MaxBytes
 		}
 	}
-	t.reportMaxTTLs(t.selectSettings(have, ""))
+	t.reportMaxTTLs(receiving)
 	for _, saved := range want.Namespaces {
 		if t.placeholders[saved.Prefix] != 0 {
 			t.applyNamespaceSettings(ctx, saved)
