@@ -68,7 +68,7 @@ func TestVerboseNodesShowNotes(t *testing.T) {
 		"NODE": `QUEUE NOTE$`,
 		"0a":   ` - manager$`,
 		"0b":   ` attached, down .* manager; no connection to that node; will be replaced by node 0c automatically in 1m15s$`,
-		"0c":   ` recognised .* cannot be attached automatically: node 0b is away; empty, and at the address of 0b; if that node's disk is lost, run 'unkai replace 0b 0c'$`,
+		"0c":   ` recognised .* cannot be attached automatically: node 0b is away; empty, and at the address of 0b; if that node's disk is lost, run 'unkai replace 0b 0c --disk-lost'$`,
 		"0d":   ` recognised, waiting for 'unkai attach' .*-$`,
 		"0e":   ` attaching 0 4\+44 8 % `,
 	} {

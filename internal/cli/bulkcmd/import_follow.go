@@ -198,9 +198,9 @@ func (r *followRun) confirm(ctx context.Context, plan *follow.Plan) error {
 				formatKeyList(keys.Examples, keys.Count, "  "))
 		}
 	}
-	printKeys("Following adds %s that only the source has", plan.Added)
-	printKeys("Following overwrites %s of Unkai", plan.Overwritten)
-	printKeys("Following deletes %s that only Unkai has", plan.Deleted)
+	printKeys("The import adds %s that only the source has", plan.Added)
+	printKeys("The import overwrites %s of Unkai", plan.Overwritten)
+	printKeys("The import deletes %s that only Unkai has", plan.Deleted)
 	if plan.Deleted.Count > 0 {
 		r.app.PrintErr("To keep the keys of another application, pass --keep-extra PREFIX.\n")
 	}

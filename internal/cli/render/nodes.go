@@ -226,7 +226,7 @@ func NodeNotes(m *api.Node, unreachable map[string]string) (notes []string) {
 	}
 	if previous := unreachable[m.Address()]; previous != "" && m.Alive && m.State == "recognised" {
 		notes = append(notes, fmt.Sprintf(
-			"empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s'",
+			"empty, and at the address of %s; if that node's disk is lost, run 'unkai replace %s %s --disk-lost'",
 			previous, previous, m.ID))
 	}
 	return notes
