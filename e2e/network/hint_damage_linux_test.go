@@ -32,13 +32,12 @@ func TestDamagedHintStore(t *testing.T) {
 		}
 		return files
 	}
+	// The values are in blob files, so an SSTable has only about a dozen blocks. One flipped bit destroys one of them.
 	flipBits := func() {
 		for _, path := range listFiles("*.sst") {
 			data, err := os.ReadFile(path)
 			c.check(err)
-			for i := 1; i < 9; i++ {
-				data[i*len(data)/10] ^= 1
-			}
+			data[len(data)/3] ^= 1
 			f, err := os.OpenFile(path, os.O_WRONLY, 0)
 			c.check(err)
 			_, err = f.Write(data)
