@@ -65,8 +65,8 @@ func (t *Target) createNamespace(ctx context.Context, ns *backup.Namespace, req 
 
 // restoreNamespaceSettings applies the routing options and eviction of the namespaces that a restore
 // created. It runs once all namespaces exist, so a cache never covers the keys of a longer namespace.
-func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings) {
-	receiving := t.selectSettings(have, "")
+func (t *Target) restoreNamespaceSettings(ctx context.Context, want, have *backup.Settings, backupPrefix string) {
+	receiving := t.selectSettings(have, backupPrefix)
 	for _, ns := range receiving.Namespaces {
 		if saved := findSavedNamespace(want, ns.Prefix); ns.Evict && (saved == nil || !saved.Evict) {
 			t.notef("namespace %q is a cache in this cluster, so keys that are restored into it can be evicted",

@@ -52,7 +52,7 @@ func (t *Target) RestoreSettings(ctx context.Context, from *backup.Iterator) err
 	if err := t.restoreNamespaces(ctx, want, have); err != nil {
 		return err
 	}
-	t.restoreNamespaceSettings(ctx, want, have)
+	t.restoreNamespaceSettings(ctx, want, have, string(from.Prefix))
 	t.restoreIndexes(ctx, want, have)
 	if cluster == from.Cluster {
 		t.reportRemovedSettings(want, have)
