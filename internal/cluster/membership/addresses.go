@@ -134,8 +134,8 @@ func (l *locator) WarnAddressReused() {
 		if isOtherAttached && addrs[n.ID].Peer == l.cfg.Address() && !l.network.IsAlive(n.ID) {
 			l.cfg.Log.Warn("new empty node has the address of an existing member",
 				"data", l.cfg.DataDir, "before", n.ID.String(),
-				"command", fmt.Sprintf("unkai replace %v %v", n.ID, self),
-				"hint", "if the old disk is lost, run 'unkai replace OLD NEW'; otherwise stop this node and start the old one with its data directory")
+				"command", fmt.Sprintf("unkai replace %v %v --disk-lost", n.ID, self),
+				"hint", "if the old disk is lost, run 'unkai replace OLD NEW --disk-lost'; otherwise stop this node and start the old one with its data directory")
 		}
 	}
 }

@@ -49,7 +49,7 @@ func (h *health) fail(err error) {
 		return
 	}
 	h.log.Error("the store has stopped after a disk failure", "err", err,
-		"hint", "check the disk and the kernel log, then restart the node; if the disk is lost, run 'unkai replace OLD NEW'")
+		"hint", "check the disk and the kernel log, then restart the node; if the disk is lost, run 'unkai replace OLD NEW --disk-lost'")
 	h.failure = err
 	close(h.failedCh)
 	// Use a new goroutine: callbacks may re-enter the engine, and the caller may hold any lock.
