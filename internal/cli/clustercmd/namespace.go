@@ -28,7 +28,7 @@ func newNamespaceCommand(app *command.App) *cobra.Command {
 			"  strong           Linearizable. Requests need a quorum of the key's replicas.\n" +
 			"  always writable  Eventually consistent. Writes succeed while any node is\n" +
 			"                   reachable, and conflicting writes are merged later.",
-		Example: "  unkai namespace set seen: --r 1 --w 1\n  unkai namespace set cache: --max-bytes 10GB --evict\n  unkai namespace list",
+		Example: "  unkai namespace set seen: --r 1 --w 1\n  unkai namespace set cache: --max-bytes 10GiB --evict\n  unkai namespace list",
 	}, newSetNamespaceCommand(app), newListNamespacesCommand(app), newRemoveNamespaceCommand(app))
 }
 
@@ -82,7 +82,7 @@ func newSetNamespaceCommand(app *command.App) *cobra.Command {
 			"that would exceed --max-bytes are rejected. The home zone of the empty prefix\n" +
 			"applies to all namespaces that have none.",
 		Example: "  unkai namespace set seen: --r 1 --w 1\n  unkai namespace set seen: --r 1 --w 2 --yes\n" +
-			"  unkai namespace set cache: --max-ttl 1d --max-bytes 10GB --evict\n  unkai namespace set cache: --max-bytes 0 --evict=false\n" +
+			"  unkai namespace set cache: --max-ttl 1d --max-bytes 10GiB --evict\n  unkai namespace set cache: --max-bytes 0 --evict=false\n" +
 			"  unkai namespace set '' --home eu-west\n  unkai namespace set @redis:1: --hash-tags",
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts *command.Options, args []string) error {

@@ -29,7 +29,7 @@
 //   - Every stale entry is in the dirty set or in a dropped bucket, unless gcState.LostSets is
 //     positive.
 //   - With RelaxedSync, a crash can undo a backfill that the state file records. All indexes are therefore rebuilt if
-//     the crashed process had saved that file. The entries of other writes are lost only with their records.
+//     the crashed process had saved that file. Other entries are as durable as their records.
 //   - While this node has an item or tombstone of a strong key, a stale entry of that key is removed only when no
 //     other replica holds an older record.
 //
