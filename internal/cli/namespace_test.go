@@ -94,7 +94,8 @@ func TestRestoreWarnsOnlyOfCachesThatReceiveKeys(t *testing.T) {
 	sendMemcached(t, n.ClientAddr().String(), "set cache:1 0 0 1\r\nx\r\nset cart:1 0 0 1\r\nx\r\nmn", "MN")
 	runExpecting(t, exitOK, "backup", dir, httpFlag(n))
 	runExpecting(t, exitOK, "namespace", "set", "cache:", "--evict", "--yes", httpFlag(n))
-	for flag, wantsNote := range map[string]bool{"--key=cache:1": true, "--key=cart:1": false, "--prefix=cart:": false} {
+	selections := map[string]bool{"--key=cache:1": true, "--key=cart:1": false, "--prefix=cart:": false}
+	for flag, wantsNote := range selections {
 		out := runExpecting(t, exitOK, "restore", dir, flag, endpointFlag(n))
 		if strings.Contains(out, "is a cache") != wantsNote {
 			t.Errorf("restore %s printed:\n%s", flag, out)
