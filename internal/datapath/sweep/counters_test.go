@@ -50,6 +50,25 @@ func TestCounterWithManyLanesAwaitsWatermark(t *testing.T) {
 	}
 }
 
+// A restarted node writes with a counter far ahead of the clock, and another node deletes that value. The tombstone
+// stays until the watermark covers the value's dot too, so the next watermark must reach it.
+func TestTombstoneOfValueAheadOfClockIsPurged(t *testing.T) {
+	now := register.ClockCounter(flushTime - 1000)
+	env := causal.Env{MaxValueLen: 30, Epoch: currentEpoch(), Dot: kv.MakeBallot(now+1<<32, 1), Clock: now}
+	written, _ := env.Apply(causal.Record{}, &kv.Op{Kind: kv.Set, Value: []byte("v")}, nil)
+	env.Dot = kv.MakeBallot(now, 2)
+	deleted, _ := env.Apply(written.Record, &kv.Op{Kind: kv.Delete}, nil)
+	encoded, _ := store.EncodeCausal(&deleted.Record, nil)
+	f := newFixture(t)
+	f.put(testBucket, "cart:1", encoded)
+	if pending := f.sweepBelow(1); pending != 1 {
+		t.Fatalf("%d records wait, want 1", pending)
+	}
+	if f.sweepBelow(f.Schedule.MaxTombstoneCounter(testBucket)); f.records["cart:1"] != nil {
+		t.Error("the next watermark has not purged the tombstone")
+	}
+}
+
 // A node has missed the flush, and may still increment the counter. The removal stays until the next watermark, even if
 // the current one is far ahead of the clock.
 func TestFlushedCounterAwaitsNextWatermark(t *testing.T) {

@@ -52,7 +52,8 @@ func (w *sweepPass) classifyEventual(e *store.Entry) {
 	remaining = remaining.WithWatermark(w.Schedule.engine.Watermark(w.bucket))
 	if n := countAwaitingWatermark(remaining); n > 0 {
 		w.pendingTombstones += n
-		w.maxCounter = max(w.maxCounter, remaining.MaxDot().Counter(), remaining.AwaitedCounter())
+		// The last tombstone also waits for the dots that it has replaced, which can be higher than its own.
+		w.maxCounter = max(w.maxCounter, remaining.Seen.MaxCounter(), remaining.AwaitedCounter())
 		w.revisitAt(store.DueNow)
 	}
 }

@@ -147,7 +147,7 @@ func (s *Schedule) PendingTombstones(b kv.Bucket) int64 {
 	return s.buckets[b].pendingTombstones.Load()
 }
 
-// MaxTombstoneCounter returns the highest counter among the pending tombstones. It can be hours
+// MaxTombstoneCounter returns the highest counter that the pending tombstones wait for. It can be hours
 // ahead of the clock, because a restarted node skips all counters that it may have used.
 func (s *Schedule) MaxTombstoneCounter(b kv.Bucket) uint64 {
 	return s.buckets[b].maxTombstoneCounter.Load()
