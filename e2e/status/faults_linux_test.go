@@ -79,12 +79,14 @@ var faults = []fault{
 	{"the gateway cannot reach node 2", nil, func(s *site) func() {
 		return s.dropPackets(2, "-s "+s.ip(gatewayHost))
 	}, steps{"gateway_link_broken": "network"}},
-	{"the gateway is cut off", nil, func(s *site) func() {
+	{"the gateway is cut off", []string{"gateway reports"}, func(s *site) func() {
 		return s.dropPackets(gatewayHost, "-p tcp --sport 11011")
 	}, steps{"gateway_lost": "reconnect the gateway"}},
 	{"the gateway opens no new connection", nil, (*site).blockGatewayDials, steps{"gateway_link_broken": "network"}},
+	// The nodes learn of the expiry from the gateway's reports. Once its connections have ended, it cannot send any, so
+	// the status can only refer to its log.
 	{
-		"the gateway's certificate expires", nil, (*site).expireGatewayCertificate,
+		"the gateway's certificate expires", []string{"gateway reports"}, (*site).expireGatewayCertificate,
 		steps{"certificate_unusable": "replace the files"},
 	},
 	{
