@@ -139,6 +139,7 @@ func startMonitoredSite(t *testing.T, isScaledOut bool) *site {
 
 // The nodes cannot tell this from a scale-down to no gateway, so the alert must not page.
 func TestAlertsForGatewayThatFailsToRestart(t *testing.T) {
+	t.Parallel()
 	s := startMonitoredSite(t, false)
 	config := filepath.Join(s.etc[gatewayHost], "gateway.toml")
 	harness.MustRunProgram(t, "sed", "-i", "s/^join/jion/", config)
@@ -158,6 +159,7 @@ func TestAlertsForGatewayThatFailsToRestart(t *testing.T) {
 }
 
 func TestAlertsForTerminatedGateway(t *testing.T) {
+	t.Parallel()
 	s := startMonitoredSite(t, true)
 	for node := range nodeCount { // The nodes' connections stay open
 		s.dropPackets(node, "-s "+s.ip(gatewayHost))
@@ -177,6 +179,7 @@ func TestAlertsForTerminatedGateway(t *testing.T) {
 }
 
 func TestAlertsForGatewayThatMissesOneNode(t *testing.T) {
+	t.Parallel()
 	s := startMonitoredSite(t, false)
 	s.dropPackets(0, "-s "+s.ip(gatewayHost))
 	s.awaitFinding("gateway_link_broken", "")
@@ -191,6 +194,7 @@ func TestAlertsForGatewayThatMissesOneNode(t *testing.T) {
 }
 
 func TestAlertsForNodeThatIsCutOff(t *testing.T) {
+	t.Parallel()
 	s := startMonitoredSite(t, false)
 	s.dropPackets(0, "-p tcp -m multiport --ports 11011")
 	s.awaitFinding("no_quorum", "")

@@ -26,6 +26,7 @@ func (s *site) expectTarget(want bool) {
 }
 
 func TestGatewayWithExpiredCertificate(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	heal := s.expireGatewayCertificate()
 	s.expectUnsafeRestart("gateway")
@@ -58,6 +59,7 @@ func TestGatewayWithExpiredCertificate(t *testing.T) {
 
 // The peers close their connections to a frozen node. It must not blame them when it continues.
 func TestFrozenNodeDoesNotBlameItsPeers(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.startServers()
 	s.servers[0].SendSignal(t, syscall.SIGSTOP)
@@ -74,6 +76,7 @@ func TestFrozenNodeDoesNotBlameItsPeers(t *testing.T) {
 }
 
 func TestSlowDisksFailOnlyWrites(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	wrongClaim := regexp.MustCompile("healthy|cannot be read|replace")
 	for _, delay := range []time.Duration{950 * time.Millisecond, 1500 * time.Millisecond} {
@@ -141,6 +144,7 @@ func (s *site) backUpStoredKeys() (code, keys int, reason string) {
 // A node stops if its files are deleted while it flushes a memtable. The clients would fill memtables all the time, so
 // they start only when both nodes reject writes.
 func TestDeletedDataDirectories(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.startServers()
 	s.storeKeys()
@@ -188,6 +192,7 @@ func TestDeletedDataDirectories(t *testing.T) {
 
 // No client writes here, so the keys stay in the memtables, which the nodes can still read.
 func TestBackupReadsNodesWithDeletedDirectories(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.startServers()
 	s.storeKeys()
@@ -202,6 +207,7 @@ func TestBackupReadsNodesWithDeletedDirectories(t *testing.T) {
 
 // These faults fail no request until a node restarts.
 func TestRestartTriesNewConnections(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	heal := s.dropLargePackets(2)
 	s.expectUnsafeRestart("")
@@ -223,6 +229,7 @@ func TestRestartTriesNewConnections(t *testing.T) {
 
 // After its restart, the node reaches its peers, but they cannot reach it. To start it would not help.
 func TestNodeBehindFirewallIsNotCalledDown(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.startServers()
 	s.servers[2].StopGracefully(t)
@@ -235,6 +242,7 @@ func TestNodeBehindFirewallIsNotCalledDown(t *testing.T) {
 }
 
 func TestRestartOfHungNodeIsApproved(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	s.servers[2].SendSignal(t, syscall.SIGSTOP)
 	s.awaitFinding("node_down", "")
@@ -244,6 +252,7 @@ func TestRestartOfHungNodeIsApproved(t *testing.T) {
 }
 
 func TestGatewayAtItsConnectionLimit(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	heal := s.useUpGatewayConnections()
 	s.awaitFinding("connections_failing", "the limit of 20 connections")
@@ -255,6 +264,7 @@ func TestGatewayAtItsConnectionLimit(t *testing.T) {
 }
 
 func TestFirewallForgetsIdleGateway(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.startServers()
 	s.storeKeys()
@@ -284,6 +294,7 @@ func TestFirewallForgetsIdleGateway(t *testing.T) {
 
 // Behind NAT without hairpinning, a node cannot connect to the address that it advertises.
 func TestNodesThatCannotReachThemselves(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	for node := range nodeCount {
 		s.dropPackets(node, "-p tcp --dport 11011 -s "+s.ip(node))
@@ -293,6 +304,7 @@ func TestNodesThatCannotReachThemselves(t *testing.T) {
 }
 
 func TestWaitForNodesGivesTheReason(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.dropPackets(1, "-p tcp --dport 11011")
 	s.launch(0)
@@ -304,6 +316,7 @@ func TestWaitForNodesGivesTheReason(t *testing.T) {
 }
 
 func TestAllDisksAreFull(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	heal := s.fillDisks(0, 1, 2)
 	s.awaitFinding("no_space", "")
@@ -315,6 +328,7 @@ func TestAllDisksAreFull(t *testing.T) {
 }
 
 func TestFolderOfAnotherHost(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	for node := range nodeCount {
 		s.copyFolder(0, node)
@@ -342,6 +356,7 @@ func TestFolderOfAnotherHost(t *testing.T) {
 	s.awaitNoFindings()
 }
 
+// This test runs alone, because its load would slow down the nodes of the others.
 func TestFullLoadProducesNoFinding(t *testing.T) {
 	s := startSite(t)
 	args := []string{"bench", "--yes", "--duration", "20s", "--keys", "1000", "--endpoint", s.ip(0) + ":11211"}

@@ -25,6 +25,7 @@ const (
 // seen, and the headline by what it has injected.
 // UNKAI_E2E_PAIRS sets the number of pairs.
 func TestStatusUnderRandomPairsOfFaults(t *testing.T) {
+	t.Parallel()
 	s := startSite(t)
 	s.clients = append(s.clients, startClient(t, "new keys through node 0", s.redisAddr(0), inserts))
 	s.startPrometheus()

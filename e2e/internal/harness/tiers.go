@@ -20,7 +20,8 @@ func RequireFullTier(t testing.TB) {
 }
 
 // RequireIdleMachine restricts a test to the full tier without -short, because a slow machine could fail
-// its requests. That tier passes -short when it uses the race detector. The test must not call t.Parallel.
+// its requests. That tier passes -short when it uses the race detector. The test may call t.Parallel only if
+// all parallel tests of its package leave the machine mostly idle.
 func RequireIdleMachine(t testing.TB) {
 	t.Helper()
 	RequireFullTier(t)
