@@ -2,6 +2,7 @@ package disk
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -79,6 +80,12 @@ func TestDiskWiped(t *testing.T) {
 				replace := fmt.Sprintf("unkai replace %s %s", oldID, newID)
 				victim.AwaitLog(t, replace)
 				c.AwaitCLIOutput(c.Members[0], replace, "nodes")
+				harness.Eventually(t, "the status gives the same advice", func() error {
+					if out, err := c.RunCLI(c.Members[0], "status"); !strings.Contains(out, replace+" --disk-lost") {
+						return errors.Join(err, errors.New(out))
+					}
+					return nil
+				})
 				harness.Eventually(t, "the leader logs what it is waiting for", func() error {
 					for _, m := range c.Members {
 						if strings.Contains(m.Output.String(), "restart, detach or replace that node") {

@@ -33,6 +33,15 @@ func newGiveUpStep(down []string, action, command string) *api.NextStep {
 	return step
 }
 
+// newLostDiskStep advises on a node that is down, and at whose address an empty node now runs. Either its disk has
+// been replaced, or the node has started with the wrong data directory.
+func newLostDiskStep(address, old, empty string) *api.NextStep {
+	step := newStep("the node at "+address+" is empty; if you still have its old data directory, restart it with that",
+		"if its disk is lost, copy the data from the other nodes", "unkai replace "+old+" "+empty+" --disk-lost")
+	step.GivesUp = []api.RecoveryNode{{Node: old, Condition: api.ConditionLost}}
+	return step
+}
+
 // adviseStart covers a crash and a network partition, which look the same to the other nodes.
 func adviseStart(down []string) string {
 	return fmt.Sprintf("start %s, or check the network if %s running", humanize.ShortList(down), choosePronoun(down))
@@ -121,6 +130,8 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 	scheduled := slices.IndexFunc(s.Forecasts, func(f api.Forecast) bool {
 		return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == ""
 	})
+	address := s.Names[down[0]]
+	successor := slices.IndexFunc(s.Spare, func(id string) bool { return address != "" && s.Names[id] == address })
 	switch {
 	// Advise cancelling only a job that cannot finish until a node returns. Any other job may be re-replicating the
 	// data of a node that is down.
@@ -132,6 +143,8 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 		return newStep(adviseStart(down), "otherwise see what the running job waits for", "unkai jobs")
 	case s.HasJob:
 		return newStep(adviseStart(down), "otherwise wait for the running job to end", "")
+	case successor >= 0:
+		return newLostDiskStep(address, down[0], s.Spare[successor])
 	case scheduled >= 0:
 		return &api.NextStep{Text: adviseStart(down[:1]) + "; otherwise it " + s.Forecasts[scheduled].Describe()}
 	case len(s.Unattached) > 0:

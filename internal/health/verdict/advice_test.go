@@ -58,3 +58,16 @@ func TestStepListsNodesByNameAndCoversAPartition(t *testing.T) {
 		t.Errorf("got %+v", step)
 	}
 }
+
+// The operator has just started a node on that host, so the step must not tell them to start one.
+func TestStepAfterNodeReturnsEmpty(t *testing.T) {
+	s := Situation{
+		FaultTolerance: &api.FaultTolerance{Unreachable: []string{"old"}},
+		Spare:          []string{"other", "new"},
+		Names:          map[string]string{"old": "db2:11011", "new": "db2:11011", "other": "db4:11011"},
+	}
+	step := s.ChooseNextStep()
+	if step.Command != "unkai replace old new --disk-lost" || !strings.Contains(step.Action, "db2:11011 is empty") {
+		t.Errorf("got %+v", step)
+	}
+}
