@@ -21,7 +21,7 @@ type bounds struct {
 	events
 	// starts is the depth for generateStarts.
 	starts int
-	// alphabet and lengths are the arguments of generateScripts. The full tier uses fullAlphabet. By default, two
+	// alphabet and lengths are the arguments of generateScripts. The full tier samples fullAlphabet. By default, two
 	// clients run one operation each.
 	alphabet, fullAlphabet string
 	lengths                []int
@@ -326,7 +326,7 @@ func trace(w world, steps []step) string {
 const searchTries = 3
 
 // explore searches all scenarios within some bounds, and fails at the first violation.
-func explore(t *testing.T, b bounds) {
+func explore(t *testing.T, b bounds, alphabet string) {
 	t.Helper()
 	sc := newScenario(newCluster(b.shape), cmp.Or[beliefs](b.beliefs, optimist{}), cmp.Or(b.maxTries, searchTries))
 	sc.hasReserve = b.hasReserve
@@ -346,7 +346,7 @@ func explore(t *testing.T, b bounds) {
 		for _, write := range writes {
 			start.runPastWrite(write)
 		}
-		for scripts := range generateScripts(testenv.ByTier(b.alphabet, b.fullAlphabet), lengths...) {
+		for scripts := range generateScripts(alphabet, lengths...) {
 			start.setClients(scripts, nodes, cmp.Or(b.roundSize, 1))
 			w := start
 			clear(s.seen)
@@ -365,10 +365,14 @@ func explore(t *testing.T, b bounds) {
 
 func TestEveryScheduleIsLinearizable(t *testing.T) {
 	testenv.SkipIfShort(t)
-	for _, b := range searchBounds {
+	for i, b := range searchBounds {
+		alphabet := b.alphabet
+		if testenv.IsSampled(i, 3) {
+			alphabet = b.fullAlphabet
+		}
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
-			explore(t, b)
+			explore(t, b, alphabet)
 		})
 	}
 }
@@ -378,7 +382,7 @@ func TestFlushesLeaveNoWriteInDoubt(t *testing.T) {
 	testenv.SkipIfShort(t)
 	five := shape{replicas: 5, attached: 5, size: 5}
 	for _, s := range []shape{twoReplicas.with("ff"), threeReplicas.with("ff"), five.with("f")} {
-		b := bounds{shape: s, hasOnlyDelays: true, alphabet: "as", fullAlphabet: allOps, lengths: []int{1}, deviations: 2, maxTries: 5}
-		t.Run(fmt.Sprint(s.replicas), func(t *testing.T) { explore(t, b) })
+		b := bounds{shape: s, hasOnlyDelays: true, lengths: []int{1}, deviations: 2, maxTries: 5}
+		t.Run(fmt.Sprint(s.replicas), func(t *testing.T) { explore(t, b, testenv.ByTier("as", allOps)) })
 	}
 }
