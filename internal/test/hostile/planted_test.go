@@ -58,12 +58,20 @@ func TestHistoriesFindPlantedBugs(t *testing.T) {
 		seeds = append(seeds, "1000000")
 	}
 	binary := mutation.Build(t, allBugs, nil)
-	for test, bugs := range map[string][]mutation.Bug{"TestStrong": strongBugs, "TestAlwaysWritable": eventualBugs} {
-		for _, bug := range bugs {
+	// The section histories of .ci/run must run at least twice as many histories.
+	searches := []struct {
+		test, histories string
+		bugs            []mutation.Bug
+	}{
+		{"TestStrong", "5000", strongBugs},
+		{"TestAlwaysWritable", "50000", eventualBugs},
+	}
+	for _, s := range searches {
+		for _, bug := range s.bugs {
 			t.Run(bug.Name, func(t *testing.T) {
 				t.Parallel()
 				for _, seed := range seeds {
-					out, hasFailed := binary.Run(t, bug.Name, "-test.run", test, "-seed", seed, "-histories", "50000")
+					out, hasFailed := binary.Run(t, bug.Name, "-test.run", s.test, "-seed", seed, "-histories", s.histories)
 					if !hasFailed {
 						t.Fatalf("not found from seed %s", seed)
 					}
