@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,6 +23,7 @@ type site struct {
 	cluster              *cluster
 	roundTrips           map[kv.NodeID]time.Duration
 	silent, down         kv.NodeID
+	failing              kv.NodeID // Its calls fail after a round trip
 	valueReads, prepares atomic.Int64
 }
 
@@ -61,6 +63,11 @@ func (l siteLink) Accept(c *replica.Call) bool { return l.send(c, (*replica.Loca
 
 func (l siteLink) send(c *replica.Call, do func(*replica.Local, *replica.Call) bool) bool {
 	if l.to == l.silent || l.to == l.down {
+		return false
+	}
+	if l.to == l.failing {
+		c.Status, c.Err = replica.Unknown, errLost
+		time.AfterFunc(l.roundTrips[l.to], func() { c.Done.OnCallDone(c) })
 		return false
 	}
 	sent, done, roundTrip := cloneCall(c), make(callDone, 1), l.roundTrips[l.to]
@@ -111,6 +118,33 @@ func TestReadsAreHedgedByDistance(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The read of the first key goes on to its last replica, while that of the second one still waits.
+func TestFailedReadDoesNotPostponeHedgeOfBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const near, far = 50 * ms, 60 * ms // Each read starts with the near replica
+		s := &site{cluster: newClusterOf(t, 1, 0, 4), failing: 1, silent: 2}
+		s.roundTrips = map[kv.NodeID]time.Duration{1: near, 2: near, 3: far, 4: far}
+		top := s.cluster.Nodes[0].KnownTopology()
+		keyWithout := func(id kv.NodeID) string {
+			for i := 0; ; i++ {
+				key := fmt.Sprint("k", i)
+				if !slices.Contains(top.LocateKey([]byte(key), new(kv.Placement)).Route.Members, id) {
+					return key
+				}
+			}
+		}
+		results, latency := runTimed(s.newCoordinator(99), get(keyWithout(s.silent)), get(keyWithout(s.failing)))
+		for _, res := range results {
+			if res.Status != kv.Miss {
+				t.Errorf("got %s, want a miss", formatResult(res))
+			}
+		}
+		if want := distance.HedgeDelay(far) + far; latency != want {
+			t.Errorf("the batch took %v, want %v", latency, want)
+		}
+	})
 }
 
 // Operations that follow a read of their key wait only for that read, and take effect in order.
