@@ -33,15 +33,6 @@ func newGiveUpStep(down []string, action, command string) *api.NextStep {
 	return step
 }
 
-// newLostDiskStep advises on a node that is down, and at whose address an empty node now runs. Either its disk has
-// been replaced, or the node has started with the wrong data directory.
-func newLostDiskStep(address, old, empty string) *api.NextStep {
-	step := newStep("the node at "+address+" is empty; if you still have its old data directory, restart it with that",
-		"if its disk is lost, copy the data from the other nodes", "unkai replace "+old+" "+empty+" --disk-lost")
-	step.GivesUp = []api.RecoveryNode{{Node: old, Condition: api.ConditionLost}}
-	return step
-}
-
 // adviseStart covers a crash and a network partition, which look the same to the other nodes.
 func adviseStart(down []string) string {
 	return fmt.Sprintf("start %s, or check the network if %s running", humanize.ShortList(down), choosePronoun(down))
@@ -127,11 +118,8 @@ func (s *Situation) ChooseNextStep() *api.NextStep {
 
 // chooseReplacement handles nodes that are down while all buckets are available.
 func (s *Situation) chooseReplacement(down []string) *api.NextStep {
-	scheduled := slices.IndexFunc(s.Forecasts, func(f api.Forecast) bool {
-		return f.Node == down[0] && f.Action == "replace" && f.BlockedReason == ""
-	})
-	address := s.Names[down[0]]
-	successor := slices.IndexFunc(s.Spare, func(id string) bool { return address != "" && s.Names[id] == address })
+	lostDisk := s.adviseOnLostDisk(down)
+	scheduled := s.findScheduledReplacement(down[0])
 	switch {
 	// Advise cancelling only a job that cannot finish until a node returns. Any other job may be re-replicating the
 	// data of a node that is down.
@@ -143,10 +131,10 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 		return newStep(adviseStart(down), "otherwise see what the running job waits for", "unkai jobs")
 	case s.HasJob:
 		return newStep(adviseStart(down), "otherwise wait for the running job to end", "")
-	case successor >= 0:
-		return newLostDiskStep(address, down[0], s.Spare[successor])
-	case scheduled >= 0:
-		return &api.NextStep{Text: adviseStart(down[:1]) + "; otherwise it " + s.Forecasts[scheduled].Describe()}
+	case lostDisk != nil:
+		return lostDisk
+	case scheduled != nil:
+		return &api.NextStep{Text: adviseStart(down[:1]) + "; otherwise it " + scheduled.Describe()}
 	case len(s.Unattached) > 0:
 		return newGiveUpStep(s.Unattached[:1], "remove it", "unkai detach "+s.Unattached[0])
 	case len(s.Spare) > 0:
@@ -156,6 +144,37 @@ func (s *Situation) chooseReplacement(down []string) *api.NextStep {
 	}
 	command := "unkai detach " + strings.Join(slices.Sorted(slices.Values(down)), " ")
 	return newGiveUpStep(down, "re-replicate the data on the other nodes", command)
+}
+
+// adviseOnLostDisk returns nil unless an empty node runs at the address of an attached node that is down. In that case,
+// either the disk has been replaced, or the node has started with the wrong data directory.
+func (s *Situation) adviseOnLostDisk(down []string) *api.NextStep {
+	for _, old := range down {
+		address := s.Names[old]
+		empty := slices.IndexFunc(s.Spare, func(id string) bool { return s.Names[id] == address })
+		if address == "" || empty < 0 || slices.Contains(s.Unattached, old) {
+			continue
+		}
+		action := "the node at " + address + " is empty; restart it with its old data directory if you still have that"
+		if scheduled := s.findScheduledReplacement(old); scheduled != nil {
+			action += "; otherwise the old node " + scheduled.Describe()
+		}
+		command := "unkai replace " + old + " " + s.Spare[empty] + " --disk-lost"
+		step := newStep(action, "if its disk is lost, copy the data from the other nodes", command)
+		step.GivesUp = []api.RecoveryNode{{Node: old, Condition: api.ConditionLost}}
+		return step
+	}
+	return nil
+}
+
+// findScheduledReplacement returns the forecast for a node that will be replaced automatically, or nil.
+func (s *Situation) findScheduledReplacement(node string) *api.Forecast {
+	for _, f := range s.Forecasts {
+		if f.Node == node && f.Action == "replace" && f.BlockedReason == "" {
+			return &f
+		}
+	}
+	return nil
 }
 
 // chooseGrowth advises to add nodes to a cluster that a recovery has left smaller than its replication factor.

@@ -61,13 +61,32 @@ func TestStepListsNodesByNameAndCoversAPartition(t *testing.T) {
 
 // The operator has just started a node on that host, so the step must not tell them to start one.
 func TestStepAfterNodeReturnsEmpty(t *testing.T) {
-	s := Situation{
-		FaultTolerance: &api.FaultTolerance{Unreachable: []string{"old"}},
-		Spare:          []string{"other", "new"},
-		Names:          map[string]string{"old": "db2:11011", "new": "db2:11011", "other": "db4:11011"},
-	}
-	step := s.ChooseNextStep()
-	if step.Command != "unkai replace old new --disk-lost" || !strings.Contains(step.Action, "db2:11011 is empty") {
-		t.Errorf("got %+v", step)
+	names := map[string]string{"a": "db1", "earlier": "db2", "old": "db2", "new": "db2", "other": "db4"}
+	const replace = "unkai replace old new --disk-lost"
+	for _, tc := range []struct {
+		name             string
+		down, unattached []string
+		forecasts        []api.Forecast
+		command, text    string
+	}{
+		{name: "one node is down", down: []string{"old"}, command: replace, text: "db2 is empty"},
+		{name: "another node is down too", down: []string{"a", "old"}, command: replace},
+		{name: "it returns twice", down: []string{"earlier", "old"}, unattached: []string{"earlier"}, command: replace},
+		{name: "it was a spare", down: []string{"old"}, unattached: []string{"old"}, command: "unkai detach old"},
+		{
+			name: "a replacement is scheduled", down: []string{"old"}, command: replace, text: "automatically in 1m",
+			forecasts: []api.Forecast{{Node: "old", Action: "replace", Seconds: 60}},
+		},
+	} {
+		s := Situation{
+			FaultTolerance: &api.FaultTolerance{Unreachable: tc.down},
+			Spare:          []string{"other", "new"},
+			Unattached:     tc.unattached,
+			Forecasts:      tc.forecasts,
+			Names:          names,
+		}
+		if step := s.ChooseNextStep(); step.Command != tc.command || !strings.Contains(step.Text, tc.text) {
+			t.Errorf("%s: got %+v", tc.name, step)
+		}
 	}
 }
