@@ -71,7 +71,8 @@ func TestHistoriesFindPlantedBugs(t *testing.T) {
 			t.Run(bug.Name, func(t *testing.T) {
 				t.Parallel()
 				for _, seed := range seeds {
-					out, hasFailed := binary.Run(t, bug.Name, "-test.run", s.test, "-seed", seed, "-histories", s.histories)
+					args := []string{"-test.run", s.test, "-seed", seed, "-histories", s.histories}
+					out, hasFailed := binary.Run(t, bug.Name, args...)
 					if !hasFailed {
 						t.Fatalf("not found from seed %s", seed)
 					}
