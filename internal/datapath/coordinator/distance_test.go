@@ -120,7 +120,8 @@ func TestReadsAreHedgedByDistance(t *testing.T) {
 	}
 }
 
-// The read of the first key goes on to its last replica, while that of the second one still waits.
+// One key's replica fails, so its read asks another. That request must not delay the hedge of the other key's read,
+// which is waiting for a silent replica.
 func TestFailedReadDoesNotPostponeHedgeOfBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const near, far = 50 * ms, 60 * ms // Each read starts with the near replica
