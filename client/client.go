@@ -22,7 +22,7 @@ type Backend interface {
 	// current time.
 	Do(ctx context.Context, b *kv.Batch)
 	// ListPage returns one page of a listing. The error for an invalid query wraps
-	// kv.ErrQuestion.
+	// unkai.ErrQuestion.
 	ListPage(ctx context.Context, q *kv.List) (kv.Page, error)
 	// Close releases the backend's resources. Calls that run during or after Close must fail.
 	Close() error
