@@ -19,7 +19,7 @@ $app->instance('config', new Illuminate\Config\Repository([
         'cache' => $server + ['database' => 1],
     ]],
     'cache' => [
-        'default' => $env['CACHE_DRIVER'],
+        'default' => $env['CACHE_STORE'],
         'prefix' => $env['CACHE_PREFIX'] ?? 'laravel_cache',
         'stores' => eval("return [$addedStores[1]];") + [
             'redis' => ['driver' => 'redis', 'connection' => 'cache', 'lock_connection' => 'default'],
