@@ -92,11 +92,14 @@ func parseEvents(profile string) (map[string]float64, error) {
 }
 
 // perRequest derives the counts from the events of callgrind and the totals of the cluster program.
+//
+// Only the cache misses of data count. Those of instructions depend on where the linker puts each function, so a change
+// to unrelated code can raise them by more than half.
 func perRequest(totals map[string]float64) counts {
 	c := counts{
 		"instructions":    totals["Ir"],
-		"l1_misses":       totals["I1mr"] + totals["D1mr"] + totals["D1mw"],
-		"l2_misses":       totals["ILmr"] + totals["DLmr"] + totals["DLmw"],
+		"l1_misses":       totals["D1mr"] + totals["D1mw"],
+		"l2_misses":       totals["DLmr"] + totals["DLmw"],
 		"allocations":     totals["allocations"],
 		"allocated_bytes": totals["allocated_bytes"],
 		"messages":        totals["messages"],

@@ -24,14 +24,14 @@ type metric struct {
 
 const (
 	workTolerance = 0.02
-	// missTolerance is wider, because any change moves code and data to other sets of the simulated caches.
+	// missTolerance is wider, because any change moves data to other sets of the simulated caches.
 	missTolerance = 0.1
 )
 
 var metrics = []metric{
 	{"instructions", "Instructions", workTolerance, 0},
-	{"l1_misses", "L1 misses", missTolerance, 0},
-	{"l2_misses", "L2 misses", missTolerance, 10},
+	{"l1_misses", "L1 data misses", missTolerance, 0},
+	{"l2_misses", "L2 data misses", missTolerance, 10},
 	{"allocations", "Allocations", workTolerance, 0.05},
 	{"allocated_bytes", "Allocated bytes", workTolerance, 16},
 	{"messages", "Peer messages", workTolerance, 0.02},

@@ -42,3 +42,14 @@ func TestEditsApply(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The totals are those of two builds that differ only in code which the load does not run.
+func TestMovedCodeIsNoRise(t *testing.T) {
+	withCodeMisses := func(n float64) record {
+		totals := map[string]float64{"requests": 256, "Ir": 273171372, "I1mr": n, "D1mr": 1862740, "D1mw": 1359278}
+		return record{"mgets": perRequest(totals)}
+	}
+	if rises := withCodeMisses(1408582).findRises(withCodeMisses(840432)); rises != nil {
+		t.Errorf("got the rises %q", rises)
+	}
+}
