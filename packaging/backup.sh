@@ -8,7 +8,7 @@ cd "$BACKUP_DIR"
 if [ -z "${UNKAI_CONFIG:-}" ] && [ -e /etc/unkai/backup.toml ]; then
   export UNKAI_CONFIG=/etc/unkai/backup.toml
 fi
-unkai backup "$PWD" --keep "${BACKUP_KEEP:-7}"
+unkai backup "$PWD" --keep "${BACKUP_KEEP:-7}" --allow-shrink="${BACKUP_ALLOW_SHRINK:-false}"
 
 # Each upload has its own name, so that it replaces no earlier one.
 if [ -n "${BACKUP_REMOTE:-}" ]; then

@@ -85,6 +85,25 @@ func TestSystemdDoesNotRepeatSavedBackup(t *testing.T) {
 	}
 }
 
+// An application that deletes most of its keys every day would otherwise reach the limit of held backups.
+func TestScheduledBackupCanAllowShrink(t *testing.T) {
+	for setting, wantsHold := range map[string]bool{"": true, "false": true, "true": false} {
+		t.Run("setting="+setting, func(t *testing.T) {
+			j := newScheduledJob(t)
+			node := j.Members[0]
+			script := "BACKUP_REMOTE= BACKUP_ALLOW_SHRINK=" + setting + " sh " + harness.RepoPath("packaging/backup.sh")
+			j.MustRunCLI(node, "delete", "--prefix", "key", "--yes")
+			if code := j.runScript(script); code != "0" {
+				t.Fatalf("the job exited with %s", code)
+			}
+			list := j.MustRunCLI(node, "backup", j.dir, "--list")
+			if strings.Contains(list, "keys were lost") != wantsHold {
+				t.Errorf("a held backup is expected: %v; the list is:\n%s", wantsHold, list)
+			}
+		})
+	}
+}
+
 // The test replaces a failed pod as the Job controller does, unless a rule of the manifest fails the job.
 func TestCronJobDoesNotRepeatSavedBackup(t *testing.T) {
 	const manifest = "packaging/kubernetes/backup.yaml"
