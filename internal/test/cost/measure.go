@@ -93,7 +93,7 @@ func parseEvents(profile string) (map[string]float64, error) {
 
 // perRequest derives the counts from the events of callgrind and the totals of the cluster program.
 //
-// Only the cache misses of data count. Those of instructions depend on where the linker puts each function, so a change
+// Only data cache misses count. Instruction cache misses depend on where the linker puts each function, so a change
 // to unrelated code can raise them by more than half.
 func perRequest(totals map[string]float64) counts {
 	c := counts{

@@ -43,7 +43,7 @@ func TestEditsApply(t *testing.T) {
 	}
 }
 
-// The totals are those of two builds that differ only in code which the load does not run.
+// The instruction cache misses are those of two builds that differ only in code that the load does not run.
 func TestMovedCodeIsNoRise(t *testing.T) {
 	withCodeMisses := func(n float64) record {
 		totals := map[string]float64{"requests": 256, "Ir": 273171372, "I1mr": n, "D1mr": 1862740, "D1mw": 1359278}
